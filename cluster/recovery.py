@@ -18,8 +18,8 @@ from holdfast.storage.incarnation import Incarnation
 from holdfast.storage.membership import Membership
 from holdfast.storage.port import Reader, Writer
 
-#: Released clients ignore a leader whose term is lower than a term that they have seen. So a new history
-#: skips this many terms, far more than the old history can have used meanwhile.
+#: Existing client releases ignore a leader whose term is lower than a term that they have seen. So a new
+#: history skips this many terms, far more than the old history can have used meanwhile.
 _SKIPPED_TERMS = 10_000
 
 
@@ -122,7 +122,7 @@ def _alone(own: Member, level_before: int, history: bytes) -> Configuration:
 def _begin(w: Writer, own: Member, number: int, min_term: int = 0) -> None:
     membership.write(w, Membership.JOINED)
     configuration.write_founders(w, [own.node_id])
-    # Record the latest level, because no older release can have run on the directory under its new name.
+    # Mark the directory as created at the latest level: its name is new, so no older release has used it.
     incarnation.write(w, Incarnation(own.directory, 0, LATEST))
     incarnation.clear_successor(w)
     mark_store(w, number)

@@ -43,8 +43,8 @@ def fits_reserve(framed: bytes, missing: int, spare: int, *, others_fuller: bool
         return missing <= _MEASURE_SHARE * spare
     if not op.rewrite.compaction:
         return missing <= _MOVE_SHARE * spare
-    # Compaction gets a smaller share than moves. A move frees more space than it takes, but a compacted batch
-    # takes extra space for as long as its old entry stays.
+    # Compaction gets a smaller share than a move (any other rewrite). A move frees more space than it takes,
+    # but a compacted batch takes extra space for as long as its old log entry stays.
     return not others_fuller and missing <= _COMPACTION_SHARE * spare
 
 

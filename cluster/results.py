@@ -154,8 +154,8 @@ class EngineStatus:
     peers: tuple[PeerStatus, ...]
     accepting_writes: bool
     pending_proposals: int
-    #: If true, the node does not vote yet, because it lost its disk or is a learner. A standby never votes,
-    #: but counts as joined.
+    #: If true, the node does not vote yet, because it lost its disk or is a learner. This is false for a
+    #: standby, although a standby never votes.
     joining: bool = False
     #: This is the newest configuration in the log, followed by its index. If the log has none, the settings
     #: supply it, with index 0.
@@ -170,7 +170,7 @@ class EngineStatus:
     history: bytes = b""
     #: The members that had another history, or another version of the log, when they were last heard.
     other_histories: frozenset[str] = frozenset()
-    #: If true, another version of this node's log has a leader, while this node's version has none.
+    #: If true, the log has forked: the other branch has a leader, and this node's branch has none.
     is_left_behind: bool = False
     #: This lists the name and peer address of each copied broker that was refused because the original still
     #: answers.

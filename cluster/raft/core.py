@@ -147,7 +147,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.topics_index = self.journal.applied_index
         #: The index of the last applied entry that may have changed grants, tokens or quotas.
         self.access_index = self.journal.applied_index
-        #: These counters cover the current turn.
+        #: These counters cover the current turn (one iteration of the engine's loop).
         self.applied_ops = 0
         self.applied_entries = 0
         self.apply_s = 0.0
@@ -269,8 +269,8 @@ class RaftCore(Following, Leading, Voting, Applying):
         if commands:
             self._on_append(follower, frame, now, commands)
         elif handler is None:
-            # This frame shows that a client of the peer is waiting for the peer to apply new entries. So the
-            # leader must stop holding entries back for batching.
+            # The host handles this frame, which shows that a client of the peer waits for new entries. Clear
+            # ``unread``, so that the leader stops delaying the peer's entries for batching.
             follower.unread = False
             self.host.receive(node_id, kind, frame, now)
         else:
@@ -351,7 +351,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         """
         self.succession.hear(event.hello)
         if event.reason == OLD_COPY:
-            # Rename the directory. It then counts as a new voter, so its lost votes and acks do no harm.
+            # Under a new name the directory is a new voter, so the votes and acks it forgot do no harm.
             self.directory.renew()
             self.rejoin.forget()
             self.commit_store()
@@ -372,7 +372,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         """Run elections, then commit, apply, append and send entries."""
         self._commit_floor = self._SyncObj__raftCommitIndex
         if self.succession.tick(self.clock.monotonic()):
-            # This node has left its history. In a new term it stops leading, or forgets its leader.
+            # A promotion has ended this node's history. A new term makes it step down or forget its leader.
             self._adopt_term(Follower(PeerNode(self.node_id)), self.term + 1)
             self.snapshots.stop_receiving()
         self.rejoin.tick(self.clock.monotonic())

@@ -52,9 +52,9 @@ class Following(RaftParts):
         no_room = False
         if verdict.entries and verdict.success:
             size = ENTRY_OVERHEAD + sum(len(command.data) for command, _, _ in verdict.entries)
-            # A follower that refuses an entry also misses later deletions, which would free space. So it
-            # takes entries into its reserve, unless it has reported that it is full and the leader has a
-            # majority without it.
+            # A follower that refuses an entry cannot receive the later deletions that would free space. So it
+            # ignores its quota and checks only the disk whenever the leader may need its ack. That is so if
+            # no majority has room, or if this follower is not reporting low storage.
             needed = append.quorum_full or not self.storage_low
             no_room = size > self.disk_room if needed else self.no_room or size > self.room
             if not no_room:

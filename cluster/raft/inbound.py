@@ -56,7 +56,7 @@ def examine(
     confirmed = prev + len(entries)
 
     if prev < base:
-        # Skip the entries up to the base. They are committed, so every leader has the same ones.
+        # Skip the entries that this log has trimmed. They are committed, so every leader has the same ones.
         skip = base - prev
         if len(entries) < skip:
             return _heartbeat(journal, True, base, append.commit_index, base)

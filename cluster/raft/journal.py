@@ -79,7 +79,7 @@ class StoreJournal:
         self._cache_limit = cache_bytes
         #: The name of the data directory, once the node has read or generated it.
         self.directory: bytes | None = None
-        #: The random id of this run of the process. Together with a term, it identifies a leadership.
+        #: A random id that changes when the process restarts. With a term, it identifies one leader's tenure.
         self.boot_id = 0
         self._history = b""
         self.reload()
@@ -172,7 +172,7 @@ class StoreJournal:
                 if start > self.applied_index and (first := self.command(start)).kind == NO_OP and first.data:
                     found.append(leaderships.begun_by(start, term, first.data))
         except DamagedRowError:
-            return []  # A list with a gap would look like another version of the log.
+            return []  # Peers would take an incomplete list for a log that has forked.
         return found
 
     def _note_configurations(self, notes: list[StoredConfiguration]) -> None:
@@ -182,7 +182,7 @@ class StoreJournal:
         writer = self._store.writer()
         configuration.write_notes(writer, notes)
         mark_store(writer, self.configuration.level if self.configuration else FIRST)
-        # Force an LMDB commit, so that an older release sees the new format without the write-ahead log.
+        # Force an LMDB commit, so that an older release need not read the write-ahead log to see the format.
         self.commit_owed = True
 
     def _take_terms(self, reader: Reader, runs: list[tuple[int, int]]) -> None:
@@ -445,7 +445,7 @@ class StoreJournal:
 
     def index_behind(self, size: int) -> int:
         """Estimate the index at which the log's last ``size`` bytes begin; the base if unknown."""
-        # Entries from before the journal was loaded are not measured, so they are the first to be trimmed.
+        # Only entries appended since the journal was loaded are counted, so older entries are trimmed first.
         wanted = self.appended_bytes - size
         if wanted <= 0:
             return self.base_index

@@ -10,7 +10,7 @@ from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import StandbyLag
 
-#: At this many samples of the log's size, the meter thins them out, with wider gaps between older samples.
+#: The meter thins out its samples of the log's size when it has this many. It keeps fewer old than new ones.
 _MAX_MARKS = 4096
 _SHARE_OF_AGE = 0.02
 

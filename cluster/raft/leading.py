@@ -40,7 +40,7 @@ class Leading(RaftParts):
         follower.joining = reply.joining
         follower.applied_index = reply.applied_index
         if follower.unread and not reply.unread:
-            # The follower's new reader may be waiting for entries that were held back.
+            # The follower now has a reading client, which may be waiting for entries that were held back.
             self.needs_tick = True
         follower.unread = reply.unread
         counts = follower.trusted and not reply.uncounted

@@ -42,7 +42,7 @@ class Outbox:
                 self._held[before[0]] = None
             self._last_ack[node_id] = (len(self._held), match)
         else:
-            # A later ack must not replace an ack that precedes this frame, because that would reorder them.
+            # Keep the ack that precedes this frame. If a later ack replaced it, the frame would overtake it.
             self._last_ack.pop(node_id, None)
         self._held.append((node_id, frame))
 

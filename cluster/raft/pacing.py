@@ -20,8 +20,8 @@ from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 
-#: A batch is sent after this many intervals at the latest. Normally it is sent earlier, together with the
-#: first new entry after one interval. That saves a turn, and shows which follower confirms the entry first.
+#: A batch waits at most this many intervals. Normally it goes out with the first new entry after one
+#: interval, which saves a turn of the engine and shows which follower acknowledges that entry first.
 LATEST = 1.5
 
 _DECISIVE_INDEX = attrgetter("decisive_index")

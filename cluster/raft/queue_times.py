@@ -7,7 +7,7 @@ from statistics import median
 
 from holdfast.cluster.results import QueueTimes
 
-#: ``Fastest`` remembers the shortest duration for between one and two periods of this many seconds.
+#: ``Fastest`` keeps the minimum of the current and the previous period. A period lasts this many seconds.
 _REMEMBERED_S = 30.0
 
 

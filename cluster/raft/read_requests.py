@@ -23,7 +23,7 @@ class ReadRequests:
         self._reads = reads
         self._answers = answers
         self._core: RaftCore
-        #: If true, a follower has answered a round of heartbeats, so that round may have reached a majority.
+        #: A follower has answered a round of heartbeats, so check whether a majority has now answered it.
         self.check_rounds = False
         #: The presumed leader has denied that it leads, and is not asked again before this time.
         self.blocked_until = 0.0

@@ -82,8 +82,8 @@ class _Wanted:
     next_at: float
     #: This node's applied index when it found the damage.
     found_at: int
-    #: This is the applied index at which a peer had no index row with this key, or 0. An index below
-    #: ``found_at`` does not count, because the row may be newer.
+    #: The applied index of a peer that reported having no index row with this key, or 0. A peer whose applied
+    #: index is below ``found_at`` is ignored, because it may not have written the row yet.
     absent_at: int = 0
     #: This node cannot apply or ship the log without the row.
     needed: bool = False
@@ -200,7 +200,7 @@ class Repair:
         while self._reports:
             damage, token, deadline, needed = self._reports.popleft()
             well = (damage.table, damage.key) not in self._wanted and self._reads(damage.table, damage.key)
-            # If the row is readable now, the reporter saw a snapshot from before its repair.
+            # A row that is readable now needs no repair: the reporter saw an older snapshot of the store.
             wanted = None if well else self._add(damage)
             if well and token is None:
                 # The row is readable, so the reporter's search may have been misled by another row, whose
@@ -222,8 +222,8 @@ class Repair:
         if not self._wanted:
             return
         if core.leading and not self._led:
-            # A new leader restarts the deadline of each repair, because a leader may have to exit when a
-            # repair fails.
+            # A node that has just become leader restarts the deadline of each repair. It needs the full time,
+            # because a leader may have to exit when a repair fails.
             for wanted in self._wanted.values():
                 wanted.since, wanted.next_at, wanted.failed = now, now, False
         self._led = core.leading
@@ -254,7 +254,7 @@ class Repair:
         core = self._core
         settings = core.settings
         if 0 < wanted.absent_at <= core.journal.applied_index:
-            # The replicated state has no row with this key, so the key itself is damaged.
+            # A peer lacks this key at an index that this node has applied too, so the key itself is damaged.
             self._add(damaged_table(wanted.table))
         alone = not core.followers
         if (alone or now >= wanted.since + settings.repair_deadline) and not self._may_go_on(wanted):
@@ -443,8 +443,8 @@ class Repair:
     def _suffices(self, index: int, command: Command) -> bool:
         """Tell whether a peer's entry is usable here, although a vacuum may have stripped it."""
         stripped, journal = stripped_at(*command), self._core.journal
-        # A stripped entry suffices only up to the log's base. Later entries may still be sent to followers,
-        # which need them whole.
+        # An entry that a vacuum has stripped suffices only at or below the log's base index. Later entries
+        # may still be sent to followers, which need them whole.
         return not stripped or (index <= journal.base_index and stripped <= journal.applied_index)
 
     def _note_unvacuumed(self, index: int, command: Command, follower: Follower) -> None:

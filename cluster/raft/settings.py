@@ -44,7 +44,7 @@ class EngineSettings:
     #: Operations are merged into entries of about this size.
     entry_bytes: int = 1 * MIB
     entry_ops: int = 1024
-    #: One turn stops appending after this many bytes.
+    #: One turn of the engine's loop appends no further entry after this many bytes.
     turn_append_bytes: int = 4 * MIB
     #: A leader stops appending while this much is not committed.
     max_uncommitted_bytes: int = 64 * MIB
@@ -67,7 +67,7 @@ class EngineSettings:
     # -- apply
     apply_entries: int = 512
     apply_bytes: int = 8 * MIB
-    #: A turn stops applying after this long, so that heartbeats are not delayed.
+    #: One turn of the engine's loop applies entries for at most this long, so that heartbeats stay on time.
     apply_time: float = 0.02
 
     # -- log trimming: the log keeps this many applied entries or bytes, whichever is less.
@@ -99,14 +99,14 @@ class EngineSettings:
     repair_deadline: float = 3.0
 
     # -- members and feature level
-    #: This node's site, in lower case. Only the site in the configuration decides whether the node votes.
+    #: This node's site, in lower case. Whether the node votes depends on the site in the log, not on this.
     site: str = ""
     #: If true, members with empty stores found a cluster by themselves. Otherwise they wait for an operator's
     #: request.
     auto_found: bool = True
     #: The log's feature level may rise up to this value. Changes of members need level 2.
     max_level: int = FIRST
-    #: After the last member was upgraded, all members can go back to the previous release for this long.
+    #: The feature level rises this long after the last member's upgrade. Until then, a rollback is possible.
     upgrade_wait: float = 24 * 3600.0
 
     #: If true, callers get their results before the turn's flush, because the entries are already durable on

@@ -117,7 +117,7 @@ class Shipper:
                 continue
             self._snapshots.not_needed(follower)
             if follower.standby and not beat and not follower.can_send(core.settings):
-                # A standby with a full window may be frozen, so it is not sent a frame for every commit.
+                # Its send window is full, so the standby may be frozen. Do not send it a frame per commit.
                 continue
             due = beat or follower.sent_round < core.round
             if not due and self._pacer.may_wait(follower, next_index, now, appended=appended):
@@ -144,7 +144,7 @@ class Shipper:
         """Send followers their entries, each with the commit index that the follower is to hear."""
         # Followers that keep up are at the same index, so they can share one frame.
         made: dict[tuple[int, int], _Made] = {}
-        # Send round by round, so that one frame goes to all followers in a row and is encoded only once.
+        # Send each follower one frame per pass, so that a shared frame is encoded only once.
         while hungry:
             hungry = {f: commit for f, commit in hungry.items() if self._entries(f, last, commit, now, made)}
 

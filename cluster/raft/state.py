@@ -68,9 +68,9 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     outbox: Outbox
     envelope: messages.Envelope
     followers: dict[str, Follower]
-    #: The engine sets these fields when it checks the free space. With ``no_room`` a follower refuses
-    #: entries, and with ``storage_low`` a leader refuses records. ``room`` is the number of bytes left until
-    #: ``no_room``.
+    #: The engine sets these fields when it checks the free space. ``no_room`` makes a follower refuse
+    #: entries, and ``storage_low`` makes a leader refuse records. ``room`` is the number of bytes that can be
+    #: written before ``no_room`` becomes true.
     no_room: bool
     storage_low: bool
     room: int
@@ -83,7 +83,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     groups_changed: set[str]
     topics_index: int
     access_index: int
-    #: These counters cover the current turn.
+    #: These counters cover the current turn (one iteration of the engine's loop).
     applied_ops: int
     applied_entries: int
     apply_s: float

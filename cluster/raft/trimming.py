@@ -17,8 +17,8 @@ from holdfast.cluster.raft.state import RaftState
 
 logger = logging.getLogger(__name__)
 
-#: The log is trimmed in steps of about this many entries, so that not every turn has to write the new base
-#: index.
+#: The log is trimmed in steps of about this many entries, so that the index at which the log begins is
+#: written only now and then.
 _STEP = 256
 
 
@@ -29,8 +29,8 @@ class Trimming:
         self._core = core
         self._snapshots = snapshots
         self._step = min(core.settings.keep_entries, _STEP)
-        #: This is the last ``standby_index`` that another leader sent. Until one arrives, a standby may need
-        #: any entry.
+        #: The last ``standby_index`` (the slowest standby's position) that another leader sent. Until one
+        #: arrives, assume that the standbys need the whole log.
         self._leader_index = core.journal.base_index
         #: The last ``standby_index`` of any leader, which may have been this broker.
         self._announced = self._leader_index
@@ -105,7 +105,7 @@ class Trimming:
         maximum = min(core.settings.keep_bytes_for_laggards + extra_bytes, core.spare_room)
         if not maximum or position < max(journal.base_index, journal.index_behind(maximum)):
             return journal.last_index
-        # Keep one more step, because after a crash the standby may have forgotten its latest commit index.
+        # Keep ``_step`` more entries, because a crash can make the standby forget its latest commit index.
         return position - self._step
 
     def _laggard_limit(self, follower: Follower, applied: int) -> int:

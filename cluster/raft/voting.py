@@ -89,7 +89,7 @@ class Voting(RaftParts):
                 self.pre_vote.clear()
                 wait = 0.05 + 0.1 * self.rng.random()
                 self._SyncObj__raftElectionDeadline = max(self._SyncObj__raftElectionDeadline, now + wait)
-            # Hold the reply: a founder must not grant a pre-vote before its status as a voter is durable.
+            # Send the reply after the flush: a founder may grant a pre-vote only once it is durably a voter.
             self.outbox.hold(
                 follower.node_id,
                 self.envelope.vote_reply(current, for_term=request.term, granted=granted, pre_vote=True),
@@ -150,8 +150,8 @@ class Voting(RaftParts):
         if (current, follower.node_id) in self._votes and self.cures.count_voters_once:
             return  # Each voter counts only once; see fault 11 in cures.py.
         self._votes.add((current, follower.node_id))
-        # ``allow_election`` withholds a vote from PySyncObj only in a cluster of three voters. There the next
-        # peer's vote alone makes a majority, so the withheld vote never has to be passed on.
+        # If ``allow_election`` says no, PySyncObj never sees this vote. That is harmless: it happens only
+        # with three voters, where the other peer's vote and this node's own make a majority.
         if self.released_peers.allow_election({voter for _, voter in self._votes}):
             self._stock_receive(follower.node, {"type": "response_vote", "term": current})
 

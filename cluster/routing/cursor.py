@@ -116,8 +116,8 @@ class Cursor:
                     break
                 appended_at, key = self._heads[0]
                 row = self._head(reader, sources, key)
-                # If retention has removed the expected batch, ``row`` is a newer one. A newer batch is not
-                # judged yet, but queued again below, so that the order of the log is kept.
+                # If retention has removed the expected batch, ``row`` is a newer batch. Neither branch below
+                # handles that batch. It goes back into the heap, so that batches are read in log order.
                 if row is not None and row.is_hole:
                     if row.is_gap:
                         self.draft.counts.missed += row.next_offset - self._offset(key)
@@ -125,7 +125,7 @@ class Cursor:
                     budget.spend(_BATCH)
                 elif row is not None and row.appended_at == appended_at:
                     batch = sources.batch(reader, self._topics[key[0]].name, row, _AHEAD // len(self._heads))
-                    # To keep the log's order, read a joined batch only up to another partition's next batch.
+                    # A joined batch spans entries. Keep log order: stop at another partition's next batch.
                     last_entry = min([horizon, *[at - 1 for at, _ in self._heads[1:3]]])
                     stop = max(row.next_offset, batch.offset_after(last_entry))
                     self._judge(batch, key, stop, now_us, budget)
@@ -163,8 +163,8 @@ class Cursor:
 
     def _new_draft(self) -> None:
         target = self.binding.target
-        # Keep steps small, so that one step cannot far exceed the target's backlog limit. A route that is
-        # waiting sends a single record, to test whether the target has room.
+        # Limit the records per step (one operation in the log), so that a step cannot far exceed the target's
+        # backlog limit. A blocked route sends a single record, to test whether the target has room.
         limits = [limit.max_records // 4 for limit in from_stored(target.backlog) if limit.max_records]
         max_records = 1 if self.waiting_reason else min([_MAX_STEP_RECORDS, *limits])
         self.draft = Draft(self.rule, target, self.binding.dead, max_records, self._max_step_bytes)
@@ -186,7 +186,7 @@ class Cursor:
         if isinstance(found, int) and found > offset:
             self.draft.counts.missed += found - offset
             self.draft.move(key, found)
-            # End a waiting route's step, so that the count is stored even while the target refuses copies.
+            # If the route is blocked, add no copies: the target could refuse them, and the count with them.
             self.draft.is_full |= bool(self.waiting_reason)
             found = sources.head(reader, key, found)
         return None if isinstance(found, int) else found
@@ -241,7 +241,7 @@ class Cursor:
         if condition is None or condition.variables != {"headers"} or condition.header_names is None:
             return None
         if not all(batch.columns.values):
-            # Do not cache: a deletion and a record with the same headers can get different results.
+            # Skip the cache: the batch has a tombstone, whose result can differ even with the same headers.
             return None
         if len(self._results) > _MAX_CACHED_RESULTS:
             self._results.clear()

@@ -21,7 +21,8 @@ from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
 MAX_STEP_BYTES = 4 << 20
-#: A round ends when each route has had this many turns, or when all drafts together reach the limit in bytes.
+#: The routes take turns at reading. A round ends after this many turns each, or when their planned copies
+#: reach ``_ROUND_BYTES``.
 _ROUND_TURNS = 48
 _ROUND_BYTES = 32 << 20
 #: A step that appends nothing is delayed by ``_QUIET_S`` seconds, plus ``_QUIET_PER_ROUTE_S`` for each route.
@@ -147,7 +148,7 @@ class Router:
     def steps(self, now: float) -> list[Step]:
         """End the round, and return the steps to propose. Each needs a call of ``stored`` or ``refused``."""
         due = [cursor for cursor in self._cursors.values() if self._store_at(cursor) <= now]
-        # Routes that have had their step go to the back, so that a round that is cut short starves no route.
+        # Move the routes that are served now to the back, so that a round that ends early starves no route.
         for cursor in due:
             self._cursors[cursor.rule.name] = self._cursors.pop(cursor.rule.name)
         if not any(cursor.has_work(self._horizon) for cursor in self._cursors.values()):

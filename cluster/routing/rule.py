@@ -101,8 +101,8 @@ class Rule:
         matches = judge_deletion(filter(None, [self.condition]), deletion, evaluator)
         if self._has_compacted_target:
             return matches is not False
-        # A deletion has no effect in a target that is not compacted. So if its key cannot be computed, skip
-        # the deletion without an error.
+        # A tombstone has no effect in a target that is not compacted. So if the route cannot compute the new
+        # key, skip the tombstone without an error.
         try:
             self._key_of(deletion, evaluator)
         except EvaluationError:
@@ -137,10 +137,10 @@ class Rule:
         if not record.headers:
             return False
         if not redrives.is_repeated_as_letter(topic, record.headers, self._definition.topics, self.reads):
-            # A redriven copy is skipped unless it is addressed to this route, as release 0.4 could do.
+            # Skip a redriven copy that is meant for another reader. Release 0.4 could address one to a route.
             return not redrives.is_for(self.group, topic, record.headers, compacted=compacted)
         letter, partition = record_format.read(record), evaluator.partition
-        evaluator.partition = partition, "original"  # The evaluator must not reuse the letter's result.
+        evaluator.partition = partition, "original"  # Keep the letter's cached result apart.
         try:
             original = self._selects(letter.death.topic, letter.record, evaluator)
         finally:

@@ -101,7 +101,7 @@ class RouteTrail:
         else:
             self.answer.detail = f"it matches; retention of {target.name} may have removed the copy"
             self._search(target, copy)
-            # A violation is only a hint, because the schema may have changed since the record was routed.
+            # A schema violation is only a hint: the schema may have changed since the record was routed.
             if self._schema and (refusal := self._schema.refusal(copy.key, copy.value, evaluator.spend)):
                 self.answer.detail = cut(f"it matches, but at present {refusal}")
             for topic in dead:

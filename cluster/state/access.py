@@ -50,8 +50,8 @@ def change_access(context: EntryContext, op: log_pb2.ChangeAccessOp) -> log_pb2.
     for grant in given:
         access.write_grant(w, grant)
     revoked = bool(op.revoke_token) and access.delete_token(w, op.revoke_token)
-    # Note the call even if there was nothing to remove. ``_check_order`` must still refuse a delayed call
-    # that would add the same grant or token.
+    # Store this call's index even if there was nothing to remove. ``_check_order`` needs the index to refuse
+    # an older, delayed call that would add the same grant or token.
     if gives:
         cursors.set_access_changed(w, context.index, gives=True)
     if takes:

@@ -27,8 +27,8 @@ MAX_BATCHES = 1_000
 MAX_SETTLED = 256
 #: The maximum length of a location, of a marker's token, and of a broker's problem.
 MAX_TEXT = 1_024
-#: The log remembers this many of the cluster's own trace files. So a file that reaches the archive late is
-#: not mistaken for a twin's.
+#: Leaders write trace files to the archive to detect twins. The state remembers this many of the cluster's
+#: own files, so that one that arrives late is not mistaken for a twin's.
 MAX_TRACES = 64
 
 

@@ -42,7 +42,7 @@ def audited(
         return log_pb2.OpResult()
     if inner.WhichOneof("op") == "audited":
         raise InvalidArgumentError("an audited operation within another one")
-    # Write the references of earlier operations now, so that they do not count as this operation's change.
+    # Write earlier operations' pending reference counts now, or they would look like this operation's change.
     context.count_references()
     noting = _NotingWriter(context.w)
     context.w = noting

@@ -289,8 +289,8 @@ class FlowEdit:
 
     def _check_window(self, end: int, coming: int) -> None:
         limit = self._context.limits.max_settled_ahead
-        # Removed records do not count against the limit. The leader skips any number of them at once, and a
-        # transaction may settle later records before the stored floor has caught up.
+        # Records that were removed from the partition do not count against the limit. The leader skips any
+        # number of them at once, so a transaction can settle later records while the stored floor still lags.
         if end > max(self.floor, self.state.start_offset, coming) + limit + self.state.rewrites.removed:
             raise LimitExceededError(
                 f"group {self.group!r} would settle records {limit} past the first unsettled record of "

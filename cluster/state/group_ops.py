@@ -140,13 +140,13 @@ def _forget_flows(w: Writer, group: str, step: int) -> bool:
     left = step
     held = list(islice(flows.scan(w, group), step))
     for topic_id, partition, _ in held:
-        # A deleted topic's flow need not be cleared first, because no member relies on its counts.
+        # Skip ``clear_flow`` for a deleted topic, because no member relies on that topic's counts.
         if topics.read(w, topic_id) is not None:
             left -= clear_flow(w, group, topic_id, partition, left)
             if left <= 0:
                 return False
         flows.write(w, group, topic_id, partition, flows.EMPTY)
-    # Delete the rows of deleted topics, and the rows that earlier steps left below floors.
+    # Delete the remaining retries and acks: those of deleted topics, and those below committed offsets.
     prefix = flow_keys.group_prefix(group)
     rest = [flow_keys.drop(w, table, prefix, step) < step for table in (Table.RETRIES, Table.ACKS)]
     return len(held) < step and all(rest)
@@ -180,7 +180,7 @@ def _check_change(
     if op.create_only:
         error = group_definition.difference(wanted, has)
     elif about.implicit and not flow_keys.holds(context.w, Table.MEMBERS, flow_keys.group_prefix(op.group)):
-        # Any change is allowed, because nobody relies on an implicit definition without members.
+        # Allow any change: a subscription created this definition, and no member is left to rely on it.
         error = None
     else:
         error = group_definition.fixed_conflict(wanted, has)

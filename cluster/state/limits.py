@@ -99,7 +99,7 @@ class StateLimits:
     scan_rows: int = 1000
 
 
-#: These limits can be huge, because the rows take no memory, and the disk quota is reached long before.
+#: These limits can be huge, because the rows take no memory and the disk quota stops their growth first.
 _WIDE = StateLimits(max_marks_per_topic=10**9, max_marks=4 * 10**9, max_producers=10**9)
 #: Released limits never change: a different value needs a new feature level. Proposers keep their
 #: operations within ``StateLimits()``, which every level allows.

@@ -97,8 +97,8 @@ def note_deletion(context: EntryContext, topic: TopicRow) -> None:
         cursors.set_deletion(context.w, topic.id, Deletion(topic.name, context.time_us, after=""))
     if context.level >= DELETED_NAMES.level:
         records = sum(state.next_offset for _, _, state in partitions.scan_states(context.w, topic.id))
-        # Note an empty topic too if an earlier topic of this name has left a row. The name is now unused
-        # again, so that row counts towards the limit on the rows of unused names.
+        # An empty topic needs no note, unless an earlier topic of this name has left one. That note's name is
+        # now unused again, and ``note_deleted`` enforces the limit on the notes of unused names.
         if records or any(topics.deleted(context.w, topic.name)):
             topics.note_deleted(context.w, topic.name, context.index, records)
 

@@ -45,8 +45,8 @@ def settled_part(context: EntryContext, group: str, key: tuple[int, int], start:
         return Coverage(start, floor, {})
     low, high = min(settled), max(settled)
     if start == floor:
-        # Begin at the first record that the live group has settled. The hidden group's floor must not lie in
-        # a gap, because that group has the gaps as settled, and a floor is its first unsettled record.
+        # Move the start to the first record that the live group has settled. The start becomes the committed
+        # offset of the replay's hidden group, and must not lie in a gap, which counts as settled.
         start = floor = low * size + bits.trailing_zeros(settled[low])
     end = high * size + settled[high].bit_length()
     gaps = {chunk: value & ~settled.get(chunk, 0) for chunk, value in bits.chunks_of([(floor, end)]).items()}

@@ -64,9 +64,9 @@ def next_row(
     was = before or RetryRow(0, 0, State.WAITING, now_us, now_us)
     attempts = min(was.attempts + (item.cause in _CHARGED), _MAX_COUNT)
     last = is_last(item.cause, attempts, definition)
-    # A record does not become a suspect the first time that its member is lost. Most workers die for other
-    # reasons, and a suspect occupies a whole member. But before its last attempt the record always becomes a
-    # suspect, so that another record's crash cannot make it a dead letter.
+    # The first time that a record's member is lost, the record does not become a suspect. Most crashes are
+    # not the record's fault, and a suspect occupies a whole member. The exception is a record with one
+    # attempt left: as a suspect, it cannot become a dead letter through a crash that another record causes.
     is_trusted = item.cause == LOST and not was.losses and not is_last(LOST, attempts + 1, definition)
     if last or (is_trusted and level >= SECOND_LOSS.level):
         state, due_us = State.WAITING, now_us

@@ -136,8 +136,8 @@ def compacted(context: EntryContext, op: log_pb2.CompactedOp) -> log_pb2.OpResul
     if op.has_tombstones and op.clean_below > before.clean_below:
         tombstones.append(Tombstones(op.clean_below, context.time_us))
     if len(tombstones) > _MAX_TOMBSTONE_TIMES:
-        # Drop one timestamp, whose tombstones then expire with the next timestamp. Choose the one that causes
-        # the shortest delay.
+        # Drop one timestamp. Its tombstones then expire later, with those of the next timestamp, so choose
+        # the timestamp for which that delay is shortest.
         del tombstones[min(range(len(tombstones) - 1), key=lambda at: _span_us(tombstones, at))]
     progress = Progress(max(before.clean_below, op.clean_below), tuple(tombstones))
     compactions.write(w, topic.id, op.partition, progress)

@@ -86,7 +86,7 @@ def _place(table: Table, key: bytes) -> bytes:
 
 def _is_gone(r: Reader, group: str, prefix: bytes) -> bool:
     topic_id = int.from_bytes(prefix[-4:])
-    # A deleted topic counts as gone only once the missed records have been counted from the groups' rows.
+    # Keep the groups' rows for a deleted topic until they have been used to count the missed records.
     is_deleted = topics.read(r, topic_id) is None and cursors.deletion(r, topic_id) is None
     return is_deleted or not groups.exists(r, group)
 

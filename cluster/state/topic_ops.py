@@ -127,7 +127,7 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
     if delayed.totals(context.w, row.id).records:
         context.touched.add(TIMERS_CHANGED)  # The leader's timer job drops the topic's delayed records.
     context.catalog.forget(row.id)
-    # Nobody can redrive from a deleted topic, so delete its hidden group. Sweeps delete the group's rows.
+    # Delete the hidden group that tracks this topic's dead letters. A later sweep deletes the group's rows.
     groups.forget(context.w, HIDDEN_PREFIX + row.name)
     begin_shortening(context, row.id)
     note_deletion(context, row)

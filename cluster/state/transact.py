@@ -198,7 +198,7 @@ def _check_flow(context: EntryContext, group: str, flow: log_pb2.FlowSettle) -> 
         )
     edit.note_outcome(ranges, handled=True)
     if edit.state.start_offset > edit.floor:
-        # Records that retention has removed count as settled, so that they do not hold the floor back.
+        # Records that retention has removed count as settled, so move the committed offset past them.
         edit.raise_floor(edit.state.start_offset)
     concerned = edit.settle(ranges)
     edit.close()

@@ -84,7 +84,7 @@ class TimerPlanner:
             if records >= _STEPS * STEP_RECORDS or size >= _STEPS * STEP_BYTES:
                 break
             step = Step(topic_id, topics.read(r, topic_id))
-            # Ticks come first, because a tick that waits behind many delayed records counts as missed.
+            # Schedules go first: behind many delayed records, a schedule's tick could count as missed.
             _add_ticks(r, step, now_us)
             _add_delayed(r, step, now_us)
             steps.append(step)

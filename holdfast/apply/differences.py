@@ -79,7 +79,8 @@ async def omitted(copy: Client, keys: Keys, table: Table, named: Table, *, stric
     kind = KINDS[keys[0]]
     values = kind.omitted(table, named)
     reset = {key: value for key, value in values.items() if kind.can_reset(key)}
-    # A value that survives a reset is derived (tombstone_ttl from compact_after), so it is not reported.
+    # Try a reset on the copy. A value that stays the same is derived from another setting (as tombstone_ttl
+    # is from compact_after), and is not reported.
     implied = reset if strict else {}
     if reset and not strict:
         with suppress(HoldfastError):

@@ -14,7 +14,7 @@ from holdfast.settings.setting import Setting
 
 Entries = dict[Keys, Table]
 
-#: Maps each key whose removal lets more records through to a warning, as the removal may be a mistake.
+#: Removing one of these keys lets more records through, which may be a mistake. The values are the warnings.
 _WIDENING = {
     "where": "lets through the records that the filter has held back",
     "exclude": "lets through the records of the excluded topics",

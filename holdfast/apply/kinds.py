@@ -35,7 +35,7 @@ class _Topics(Kind):
         defaults = {self.settings[key].name: self.settings[key].default for key in change.reset}
         name, arguments = change.keys[1], defaults | self.arguments(change.wanted)
         if change.before is None:
-            # The topic may exist by now: the brokers create the audit topic at the run's first change.
+            # The topic may exist by now: an earlier change can have made the brokers create the audit topic.
             with suppress(errors.TopicExistsError):
                 return self.describe(await bus.create_topic(name, **arguments))
             self.check(self.describe(await bus.topic(name)), change.wanted)
@@ -43,7 +43,7 @@ class _Topics(Kind):
         return self.describe(await bus.change_topic(name, **arguments))
 
     def is_under_way(self, change: Change, present: Table | None) -> bool:
-        # The brokers create the audit topic themselves, at the first change that any run makes.
+        # The audit topic can appear at any moment, because the brokers create it at the first audited change.
         return change.before is None and change.keys == AUDIT_TRAIL
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
@@ -117,7 +117,7 @@ class _Schedules(Kind):
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
         topics = [f"topic:{table['topic']}" for table in (change.before, change.after) if table]
-        # `consume` is needed too, so that the next run can read the schedule's record and compare it.
+        # `consume` is needed too, so that the next `apply` can read the schedule's record and compare it.
         return [(topic, action) for topic in topics for action in ("manage", "consume")]
 
     async def review(self, bus: Client, change: Change) -> list[str]:

@@ -172,7 +172,7 @@ async def _fill(copy: Client, present: Entries) -> None:
     """Copy a set-up. What fails, such as the group of a deleted topic, matters only if a file changes it."""
     await _rehearse(copy, [Change(k, None, t) for k, t in present.items() if not KINDS[k[0]].why_omitted(t)])
     if any(keys[0] == "grants" for keys in present):
-        # The copy needs a stand-in for the admins named in the brokers' settings, which no call can list.
+        # No call lists the admins that the brokers' settings name, so give the in-memory copy a stand-in.
         await copy.allow("the administrator of a rehearsal", *ADMINISTER)
 
 

@@ -53,7 +53,7 @@ class Schemas(Kind):
         proposal, same = Proposal(self._schema(change)), latest
         while not proposal.describes(to_text(same.document)):
             if same.version == 1 or (earlier := await bus.schema(topic, same.version - 1)) is None:
-                # The schema is new. Check it on the real cluster, because the copy lacks earlier versions.
+                # The schema is new. Check it on the real cluster: the in-memory copy lacks earlier versions.
                 await self._set(bus, change, dry_run=True)
                 return ""
             same = earlier
@@ -71,8 +71,8 @@ class Schemas(Kind):
     async def review(self, bus: Client, change: Change) -> list[str]:
         if change.before is None:
             return []
-        # The copy holds only the latest schema, as version 1, so its warnings name wrong versions. Replace
-        # those warnings with the warnings of a dry run on the real cluster.
+        # The in-memory copy holds only the latest schema, as version 1, so its warnings name wrong versions.
+        # Replace those warnings with the warnings of a dry run on the real cluster.
         change.warnings = [each for each in change.warnings if not _NAMES_VERSION.search(each)]
         return list(filter(_NAMES_VERSION.search, (await self._set(bus, change, dry_run=True)).warnings))
 

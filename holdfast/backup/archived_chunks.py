@@ -120,7 +120,7 @@ class ArchivedChunks:
     def _pack_local(self, r: Reader, chunk: ChunkRow) -> None:
         place = chunk.topic_id, chunk.partition
         first = partitions.index_at(r, *place, chunk.base_offset)
-        # Skip batches that are not stored locally, because the state machine then refuses the operation.
+        # If the batches are not stored locally, the state machine refuses to archive them, so pack nothing.
         if first is not None and first.chunk is None and topics.read(r, chunk.topic_id) is not None:
             rows = rewrites.rows_between(r, *place, chunk.base_offset, chunk.next_offset)
             self.add(chunks.pack([replace(row, data=partitions.read_batch(r, row)) for row in rows]))

@@ -33,7 +33,7 @@ def erase_again(
     removed = log.finish_erasures()
     for number, definition in copied:
         erasure = erasures_pb2.Erasure.FromString(definition)
-        # Keep only the topics that exist in the restored data, because the others were created later.
+        # Limit the erasure to topics that exist in the restored data. Its other topics were created later.
         covered = (
             {topic.name for topic in covered_topics(store.writer(), erasure)} if number > known else set()
         )

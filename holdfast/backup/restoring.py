@@ -192,8 +192,8 @@ def restore(
         last = journal.read_meta(w).last_index
         # The new cluster continues the log's clock, even if its own wall clock is behind.
         journal.set_stamp(w, journal.Stamp(last, time_us))
-        # Start at a term above all earlier ones, because released clients ignore a term below the highest
-        # that they have seen. The Unix time in seconds is such a term, as it grows faster than terms do.
+        # Existing client releases ignore a term below the highest that they have seen. So start at the Unix
+        # time in seconds, which exceeds all earlier terms because it grows faster than terms do.
         begin_history(w, own, history, last, min_term=time_ns() // 1_000_000_000)
         store.commit()
     finally:

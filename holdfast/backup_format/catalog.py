@@ -27,7 +27,7 @@ FORMAT = 1
 _POINTS = "points/"
 _ERASURES = "erasures/"
 
-#: If a target has more points than this, a backup reads only those since the last point with tables.
+#: With more backup points than this, a backup reads only the points since the last copy of the tables.
 _MANY = 200
 #: After this many points without tables, the next backup copies the tables.
 _MAX_WITHOUT_TABLES = 200
@@ -391,7 +391,7 @@ class Catalog:
             reached = unbroken_from(segments, base.index + 1)
             covered = [point for point in self.points if base.index <= point.index <= reached]
             last = covered[-1]
-            # Take the minimum, because later entries have earlier times if an operator rewound the clock.
+            # Take the earliest time of all files: times go back in the log if an operator rewound the clock.
             later = (s.first_time_us for s in segments if base.index < s.first <= last.index)
             from_us = min([base.entry_time_us, *filter(None, later)])
             found.append(Range(base.index, last.index, from_us, last.time_us))

@@ -60,10 +60,10 @@ def _open_streams() -> None:
     """
     for number, (name, mode) in enumerate((("stdin", "r"), ("stdout", "w"), ("stderr", "w"))):
         if getattr(sys, name) is None:
-            os.open(os.devnull, os.O_RDWR)  # It gets the lowest free descriptor, which is this one.
+            os.open(os.devnull, os.O_RDWR)  # This takes the lowest free descriptor, which is `number`.
             setattr(sys, name, open(number, mode, closefd=False))  # noqa: SIM115  (It stays open.)
     if isinstance(sys.stdout, io.TextIOWrapper):
-        # A character that the terminal cannot show is printed as an escape, as on standard error.
-        # Windows would write to pipes and files in its local code page, which breaks JSON.
+        # Print characters that the terminal cannot show as escapes, as standard error does. On Windows, force
+        # UTF-8, because pipes and files would get the local code page, which breaks JSON.
         encoding = "utf-8" if sys.platform == "win32" else None
         sys.stdout.reconfigure(encoding=encoding, errors="backslashreplace")

@@ -87,8 +87,8 @@ class AutomaticChanges:
         if old.level < highest and not blocked and (self._has_waited() or self._is_new(highest)):
             wanted = self._in_reach(self.raised(old))
         if wanted is None and old.level > FIRST:
-            # If the level does not rise now, try a change of members. A voter that has lost its data may be
-            # what blocks the new level.
+            # The level cannot rise now, so try a change of members. That may unblock the level, because a
+            # voter that has lost its data blocks it.
             wanted = self._in_reach(self._next_step(old, now))
         if wanted is None:
             return
@@ -132,7 +132,8 @@ class AutomaticChanges:
                 raise FailedPreconditionError(
                     f"feature level {highest} waits for {node_id}, which {why}", metadata={"node": node_id}
                 )
-        # From level 2 on, keep the stored directories, because a different directory is a different voter.
+        # Level 1 stores no data directories, so add them now. At later levels keep the stored ones, because a
+        # member on another directory is another voter.
         members = tuple(map(self.introduced, old.members)) if old.level == FIRST else old.members
         history = old.history or self._histories.new_id()
         return replace(old, members=members, level=highest, release=level(highest).release, history=history)
@@ -181,9 +182,9 @@ class AutomaticChanges:
         """Return when the waiting time began, by the wall clock as it is set now."""
         clock = self._core.clock
         latest = clock.wall_us() - int((clock.monotonic() - self._able_known_at) * 1_000_000)
-        # Cap the stored time, because the clock may have been ahead when it was stored. Do not overwrite the
-        # stored time, because the clock may instead be behind now. Correcting that clock would then shorten
-        # the time in which a rollback is possible.
+        # A stored time after ``latest`` means that the clock was ahead then, or is behind now. Use ``latest``
+        # in that case, but do not store it. If the clock is behind now and is corrected later, a stored
+        # ``latest`` would shorten the period in which the upgrade can be rolled back.
         return latest if self._able_since_us - latest > _SET_BACK_US else self._able_since_us
 
     def _note_ability(self, blocked: list[tuple[str, str]]) -> None:
@@ -274,8 +275,8 @@ class AutomaticChanges:
             and follower.connected
             and not follower.probing
             and follower.hello.directory == member.directory
-            # The learner must have the newest configuration. While its log still lists its lost directory, it
-            # would refuse to vote.
+            # The learner must have the newest configuration. An older one may list the data directory that
+            # the learner has lost, and the learner would then refuse to vote.
             and (core.confirmed_index(follower) or 0) >= core.journal.configuration_index
             and follower.catch_up.round_time(core.clock.monotonic()) < core.settings.election_max
         )

@@ -143,7 +143,7 @@ class Changes:
             check_step(old, new)  # Check first, so that the leader does not hand over for an invalid change.
             if core.node_id not in new.voters:
                 self._check_majority(new)
-                # A leader always counts itself as a voter, so another leader must remove it.
+                # A leader always counts its own vote, so it cannot remove itself. Hand over first.
                 self._hand_over.ask("", asked.deadline)
                 raise NoLeaderError(
                     f"{core.node_id} is the leader and is being removed: another broker has to lead first"

@@ -61,7 +61,7 @@ class Departures:
         core = self._core
         if peer.leaving_at:
             needs_snapshot = core.leading and core.next_index(peer) <= core.journal.base_index
-            # A snapshot that covers the removal replaces that entry, so the broker would never apply it.
+            # The broker would get a snapshot instead of its removal entry, and so never apply the removal.
             return needs_snapshot and peer.leaving_at <= snapshot_index(peer)
         # The peer connected after its removal was appended, so this node never tracked it as a member.
         waits = core.leading and self._is_undecided(core.journal.configuration_index)

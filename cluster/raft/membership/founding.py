@@ -55,7 +55,7 @@ class Founding:
         #: appended.
         self.holds_appends = False
         self._has_operations = False
-        #: The time until which the leader waits for connected founders to confirm its log.
+        #: Until this time, the leader waits for all connected founding members to acknowledge its log.
         self._waits_until: float | None = None
         self._requests: deque[object] = deque()
         self._ended: list[Completed] = []

@@ -18,7 +18,7 @@ from holdfast.cluster.raft.membership import quorum
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 
-#: A stopping leader waits for this fraction of an attempt for its preferred successor to get the whole log.
+#: For this fraction of a hand-over attempt, a stopping leader considers only its preferred successor.
 _HEAD_START = 0.25
 
 
@@ -93,7 +93,7 @@ class HandOver:
             return
         if request is not self._served:
             self._served, self._attempts = request, 0
-        # An attempt holds back appends, so pause between attempts at one transfer to let them through.
+        # Appends are blocked during an attempt. Pause before repeating it, so that they can get through.
         pause = core.settings.election_max if request.node_id == self._attempted_for else 0.0
         is_first = attempt.term != core.term
         if is_first or now >= attempt.holds_until + pause:

@@ -74,9 +74,9 @@ class Histories:
         log = self._core.journal
         if self.shown and hello.history:
             return self.shown != hello.history
-        # One of the logs has no history id, as at feature level 1. In a shared history, that log would
-        # contain the other log's configuration. So the histories differ if the log without an id is committed
-        # up to that configuration's index.
+        # One log has no history id, as at feature level 1. The other log has a configuration entry with an
+        # id. If the first log is committed up to that entry's index, it would hold the same entry in a shared
+        # history. It does not, so the histories differ.
         if log.history:
             return hello.commit_index >= log.configuration_index
         return bool(hello.history) and 0 < hello.configuration_index <= self.commit_without_id
@@ -126,8 +126,8 @@ class Histories:
         """Tell whether this node may follow a leader whose handshake has no history id."""
         if leader.member is not None and leader.member.directory == leader.hello.directory:
             return True
-        # The leader learns the id only when the first configuration is committed, and that commit may need
-        # this voter's ack. So a voter follows the leader until its own log has an id.
+        # The leader learns the id only when the first configuration is committed, which may need this voter's
+        # ack. So a voter whose own log has no id yet accepts a leader without one.
         return not self._core.journal.history and self._roster.votes
 
     def _note_source(self, history: bytes) -> None:
@@ -159,8 +159,8 @@ class Histories:
         if shown == self._checked_with:
             return
         self._checked_with = shown
-        # Store the id now, because it might not be derivable from the log later. That happens if this
-        # directory turns out to be an old copy, and is renamed to a name that no configuration lists.
+        # Store the id separately now. The log yields the id only if a configuration lists this data
+        # directory, and the directory gets a new name if it turns out to be an old copy.
         self._note_source(shown)
         for peer in core.followers.values():
             if peer.connected and self.differs(peer.hello):

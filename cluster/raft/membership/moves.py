@@ -55,8 +55,8 @@ class Moves:
 
     def _are_new(self, logged: dict[str, str]) -> bool:
         named, own = self.named, self._core.node_id
-        # If this node's address has changed since the settings were last stored, an address that the operator
-        # has not edited since then is outdated. Such an address does not count as new.
+        # An address is new if it differs from the address in the log. If this node's own address was edited,
+        # each address must differ from the previous settings too, because an unedited one is outdated.
         former = {} if self._former.get(own) == named[own].peer else self._former
         return all(peer and named[name].peer not in (peer, former.get(name)) for name, peer in logged.items())
 

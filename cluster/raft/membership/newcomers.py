@@ -14,12 +14,12 @@ from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.state import RaftState
 from holdfast.v1 import peer_pb2
 
-#: A connected process loses its link to a newcomer if it leaves a query unanswered for this many seconds.
+#: A connected peer has this many seconds to answer a query. After that, a newcomer can take its place.
 _ANSWER_WITHIN = 5.0
 #: A running broker reconnects within this many seconds after its link broke, or after this node started.
 _RECONNECT_WITHIN = 3.0
-#: A copied broker is reported for this many seconds after its last handshake. That outlasts the 4 to 7 s
-#: after which released brokers dial again.
+#: A refused copy of a broker is reported for this many seconds after its last handshake. That is longer than
+#: the 4 to 7 s after which existing releases dial again.
 _REPORT_FOR = 15.0
 
 
@@ -30,8 +30,8 @@ class Newcomers:
         self._core = core
         self._roster = roster
         self._started_at = core.clock.monotonic()
-        #: This maps each broker's name to the address and last handshake of its copy. The dict is replaced,
-        #: never changed.
+        #: For each broker that has a copy, the copy's address and the time of its last handshake. The dict is
+        #: replaced, never changed, because other threads read it.
         self._copies: dict[str, tuple[str, float]] = {}
 
     def refused_copies(self) -> tuple[tuple[str, str], ...]:
@@ -91,5 +91,5 @@ class Newcomers:
         named = self._roster.moves.named.get(holder.node_id, holder.member)
         if hello.peer_address in ("", holder.hello.peer_address, holder.member.peer, named.peer):
             return False
-        # A peer that still counts as connected here has lost its link within this turn, so it may return too.
+        # If ``connected`` is still true here, the link has only just broken, so the peer may reconnect too.
         return holder.connected or now - max(holder.disconnected_at, self._started_at) < _RECONNECT_WITHIN

@@ -120,7 +120,7 @@ class Rejoin:
         #: While this is set, leaders do not count this node's acks.
         self.uncounted = self.joining
         self._answers: dict[str, _Answer] = {}
-        #: This holds the term and the commit index that the leader reported after ``uncounted`` ended.
+        #: The term and commit index that the leader reported once this node's acks counted (step 3 above).
         self._confirmed: tuple[int, int] | None = None
         self._began_at: float | None = None
         self._next_query = 0.0
@@ -187,7 +187,7 @@ class Rejoin:
         if not self.joining:
             return
         if self._is_known_by_directory():
-            # The log identifies voters by data directory, so the votes of a lost directory do not matter.
+            # The log tells this data directory from the lost one, so the forgotten votes do not matter.
             self.joining = self.uncounted = False
             self._mark(Membership.JOINED)
             return
@@ -205,7 +205,7 @@ class Rejoin:
         if configuration is None:
             return False
         own = configuration.member(core.node_id)
-        # A learner that its own log does not list yet counts as known too. A leader of release 0.3 can make
+        # Also return True for a learner that its own log does not list yet. A leader of release 0.3 can make
         # such a learner a voter, and then needs its vote.
         return own is None or own.directory == core.directory.name
 

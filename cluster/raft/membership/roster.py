@@ -48,8 +48,8 @@ class Roster:
         self.configuration = self.located = founding
         self.voters: tuple[Follower, ...] = ()
         self.votes = False
-        #: The index of a configuration that removes this node. The node waits to apply it until a leader has
-        #: reported a commit index, which shows whether later entries could add the node again.
+        #: The index of a configuration that removes this node. The node does not apply it before a leader has
+        #: reported its commit index, because later committed entries might add the node again.
         self.holds_at = 0
         #: This node was removed, and exits at this applied index unless it was added again.
         self._removed_until = 0
@@ -181,8 +181,8 @@ class Roster:
             linked = (each for each in self.voters if len(self.voters) - len(each.unlinked) >= self.majority)
             up = [each for each in linked if core.is_up(each) and not each.joining]
         else:
-            # Prefer the leader's report to this node's own links, because a working voter can refuse a link
-            # to this node.
+            # If the leader reports which voters it reaches, rely on that report and not on this node's own
+            # links. A voter can be working and still refuse a link to this node.
             is_reported = core.leader_commit > 0 and self.configuration.level >= LINK_REPORTS.level
             linked = (each for each in self.voters if each.connected or is_reported)
             up = [each for each in linked if each.node_id not in core.leader_absent]
@@ -193,8 +193,8 @@ class Roster:
         """Return the voters that the leader reaches and this follower does not; from any thread."""
         core = self._core
         leader = core.followers.get(core.leader_id or "")
-        # A leader of an older release does not report absent voters. So once DNS has had time to update, a
-        # voter that this node cannot reach is taken to be down, and no link counts as missing.
+        # A leader of an older release does not report which voters it reaches. Once DNS has had time to
+        # update, assume that the voters without a link are down, and report no missing links.
         is_older = leader is not None and leader.hello.max_level < LINK_REPORTS.level
         if core.leading or (is_older and core.clock.monotonic() - self._started_at > _RESOLVED_WITHIN):
             return ()

@@ -34,7 +34,7 @@ class _Claim:
     """Holds a peer's handshake that names this node's history as a parent."""
 
     hello: peer_pb2.Hello
-    #: The first parent in this list is this node's history.
+    #: The histories from which the peer's history descends, starting with this node's history.
     parents: list[log_pb2.ParentHistory]
     received_at: float
     believed_at: float
@@ -125,15 +125,15 @@ class Succession:
 
     def _leave(self, claim: _Claim, parent: Parent) -> bool:
         core = self._core
-        core.journal.before_flush()  # This writes the commit index, on which the shared index depends.
+        core.journal.before_flush()  # Write the commit index, because ``shared_index`` reads it.
         shared = promotion.shared_index(core.store.writer(), parent)
         own = self._roster.configuration.member(core.node_id)
         site = core.settings.site if own is None else own.site
         fenced = core.commit_index > shared or any(site in each.lost_sites for each in claim.parents)
         if not fenced:
             if claim.hello.fenced:
-                # Following the promoted history needs its id, which a fenced peer does not report. So wait
-                # for another peer's handshake.
+                # This node needs the id of the promoted history, and a fenced peer does not report it. So
+                # wait for another peer's handshake.
                 return False
             logger.warning(
                 "the standby %s was promoted; this broker follows it from log entry %d, and drops %d "
@@ -146,7 +146,7 @@ class Succession:
             # and Raft cannot tell them apart.
             core.journal.deleteEntriesFrom(shared + 1 - core.journal.base_index)
             self._roster.refresh()
-            # Follow no leader until the waiting operations expire: they were meant for the former history.
+            # Accept no leader until the queued operations expire: they were meant for the former history.
             self._histories.follows_from = core.clock.monotonic() + 2 * core.settings.leader_wait
         history = b"" if fenced else claim.hello.history
         self._successor = log_pb2.Successor(history=history, parents=claim.parents, fenced=fenced)

@@ -27,8 +27,8 @@ from holdfast.v1 import peer_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A refused peer's report about its leader stays valid for this many seconds. The peer is dialled repeatedly,
-#: which renews the report.
+#: A refused peer's report that it has a leader stays valid for this many seconds. This node keeps dialling
+#: the peer, and each handshake renews the report.
 _LED_FOR = 30.0
 
 

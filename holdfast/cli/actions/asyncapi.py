@@ -20,7 +20,7 @@ from holdfast.schemas.python_types import document_of
 
 _ANY_VALUE = {"name": "Value", "contentType": "application/octet-stream", "summary": "No type is declared."}
 _TEXT = {"name": "Text", "contentType": "text/plain", "payload": {"type": "string"}}
-#: A union is split into separate messages only if it has no other keywords, whose rules would be lost.
+#: A union is split into separate messages only if it has no keywords but these. Others would be lost.
 _BARE_UNION = {"anyOf", "oneOf", "discriminator", "title", "description", "$defs", "$comment", "$schema"}
 _NO_TEXT_IN_YAML_1_1 = re.compile(r"y|n|yes|no|on|off|[-+]?\d.*", re.IGNORECASE)
 
@@ -136,8 +136,8 @@ class Document:
         elif kind in (str, str | None):
             yield _TEXT
         else:
-            # Describe each type of a union separately. The union's schema makes the tags required, so the
-            # same type would otherwise get a different schema here than in a handler of its own.
+            # Describe each type of a union separately. The union's schema makes each type's tag field
+            # required, so a type would get one schema here and another in a handler for that type alone.
             shapes = handler.shapes
             try:
                 for each in [it.kind for it in shapes] if all(it.fields for it in shapes) else [kind]:

@@ -99,7 +99,7 @@ async def print_group(bus: holdfast.Client, request: ConsumeRequest) -> None:
         name=request.name or None,
         on_event=outages.on_event,
     ) as membership:
-        membership.resume(request.limit)  # An at-most-once group would lose records beyond the limit.
+        membership.resume(request.limit)  # Fetch no extra records: an at-most-once group would lose them.
         try:
             await _print(
                 request, aiter(membership), write, (lambda record: record.ack()) if settles else None

@@ -77,8 +77,8 @@ class _Placement:
         if not self._checked and event.exported_partitions > self._partitions:
             raise self._refusal(event, f"the export has {event.exported_partitions} partitions")
         if not self._checked and self._wanted is None and (event.partition or 0) >= self._partitions:
-            # It is too late to refuse, because earlier records are already published. Placing by key splits
-            # no key, because all records of a key come from the same exported partition.
+            # It is too late to refuse, because earlier records are already published. Place the record by its
+            # key. That splits no key, because a key's records all come from one exported partition.
             self._note(
                 "missing",
                 f"line {event.line} is of partition {event.partition}, which {self._topic} lacks, so the "

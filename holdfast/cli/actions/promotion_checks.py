@@ -77,7 +77,8 @@ def _check_sibling(node_id: str, info: holdfast.ClusterInfo | None, history: str
     if info is not None and info.history not in ("", history):
         return f"{node_id} belongs to a promoted cluster already; start this broker as it is, and it follows"
     if info is not None and info.leader_id:
-        # A leader can exist if only this standby was cut off, or if it missed a switch to its own site.
+        # The cluster can still have a leader: this standby may be the only broker that was cut off, or it may
+        # have missed the switch that made its site active.
         return f"the cluster still works: {node_id} has the leader {info.leader_id}"
     # A broker hides its indexes from a caller without credentials, so such an answer tells nothing.
     if info is None or not info.last_log_index:

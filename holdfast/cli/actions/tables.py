@@ -32,7 +32,7 @@ async def print_table_of(bus: holdfast.Client, topic: str, key: str | None, *, f
             await stack.enter_async_context(table)
         finally:
             await cancel([showing])
-        # Nothing is awaited until the rows are printed, so the changes neither miss nor repeat an update.
+        # Do not await between this call and printing the rows, or an update could be missed or shown twice.
         changes = table.changes()
         if key is not None and key not in table and not follow:
             raise FailedPreconditionError(f"key {key!r} has no value in topic {topic!r}")

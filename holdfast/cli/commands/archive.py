@@ -65,7 +65,7 @@ def set_archive(
         records = counted(sum(each.records for each in topics), "archived record")
         risk = f"--lost leaves up to {records} unreadable until you repair or forget them"
         confirm(yes, risk, f"{risk}. Are the files gone, and not only unmounted?", "nothing was changed")
-    # A location with a colon is not resolved, or a mistyped URL such as s3:/bucket would become a directory.
+    # Make a relative path absolute, unless it has a colon: it may be a mistyped URL such as s3:/bucket.
     if location.strip() and ":" not in location and not location.startswith("/"):
         location = str(Path(location).expanduser().resolve())
     found = session.call(

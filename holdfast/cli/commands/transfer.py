@@ -68,7 +68,7 @@ def export_topic(
 
     export = export_records
     if file_format == "parquet":
-        # Parquet is not written to a pipe, where a failed export would get a footer and look complete.
+        # Refuse a pipe: a failed export would still write the Parquet footer there, and look complete.
         if file is None or file.suffix == ".gz":
             raise typer.BadParameter("Parquet needs --file, with a name that does not end in .gz.")
         export = partial(export_parquet, as_json=values == "json")

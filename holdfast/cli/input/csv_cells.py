@@ -52,8 +52,8 @@ class CellTypes:
         """Return a row as a JSON object."""
         row: dict[str, Any] = cells
         for name in self._decimals & cells.keys():
-            # The schema accepts a decimal as text, so this call only triggers the warning about an ambiguous
-            # number such as 1.250.
+            # A decimal needs no conversion, because the schema accepts it as text. This call only warns about
+            # an ambiguous number such as 1.250.
             self._as_type(cells[name], "number")
         # Repeat, because converting one cell can make further rules of the schema apply. The loop ends,
         # because each round leaves fewer cells as text.
@@ -77,7 +77,7 @@ class CellTypes:
                 elif text.strip():
                     left += 1
                 else:
-                    # Omitting an empty cell has a small cost, so that a union member that accepts null wins.
+                    # Omitting the empty cell costs a little, so that a union prefers a nullable type.
                     left, changes[name] = left + 0.001, _LEFT_OUT
             elif not path and (extra := getattr(kind, "unexpected", None)):
                 changes |= {name: _LEFT_OUT for name in extra if row[name] == ""}

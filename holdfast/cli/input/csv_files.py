@@ -87,7 +87,7 @@ def read_table(lines: Iterator[bytes], name: str, layout: Layout, *, live: bool 
     kept = [first]
     if separator is None:
         separator = _find_separator(kept, text, f"{name} line {skipped + 1}")
-    # In "id, customer", the space is not part of the name. A quote may follow such a space.
+    # Detect a header like "id, customer". The reader must then skip such spaces, to see quotes after them.
     header = _first_rows(kept, text, separator, 1)
     spaced = len(header) == 1 and len(header[0]) > 1 and all(cell[:1] == " " for cell in header[0][1:])
     reader = csv.reader(
