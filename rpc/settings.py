@@ -379,8 +379,8 @@ def make(values: Mapping[str, Any] | None = None, /, **more: Any) -> Settings:
     if settings.join_only:
         settings = msgspec.structs.replace(settings, join=True)
     if settings.join and settings.node_id not in settings.members:
-        # A joining broker ignores a list of founders that lacks it. It gets such a list because all pods of a
-        # StatefulSet share their settings.
+        # Ignore ``members`` if it does not list this joining broker. That happens in a StatefulSet, where
+        # later pods get the same settings as the founders.
         settings = msgspec.structs.replace(settings, members={})
     _check(settings)
     return settings

@@ -10,9 +10,9 @@ import msgspec
 
 from holdfast.storage.port import Reader, Table, Writer
 
-# GRANTS maps (action, pattern digest, identity digest) to the identity, a zero byte and the pattern.
-# Digests are used because names may be longer than keys. The order keeps all identities with the same right
-# adjacent. TOKENS maps an id to its expiry and a serialised TokenRow of log.proto. TOKEN_AGES has a key
+# GRANTS maps (action, pattern digest, identity digest) to the identity, a zero byte and the pattern. Keys
+# hold digests because names may exceed the size limit of a key. All identities with the same right sort
+# together. TOKENS maps an id to its expiry and a serialised TokenRow of log.proto. TOKEN_AGES has a key
 # (expiry, id) for each token that expires. The tables are empty below feature level 3.
 _DIGEST_BYTES = 16
 _U64 = struct.Struct(">Q")

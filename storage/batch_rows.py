@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-#: A moved batch needs at most this many bytes of metadata in its new entry. If this number were too low, the
-#: new entry would itself seem worth freeing, and its batches would move forever. The number affects
-#: replicated rows, so a change needs a new feature level.
+#: To free a mostly unused log entry, its batches are moved to a new entry, where each needs at most this many
+#: bytes of metadata. With too low a number, the new entry would seem mostly unused too, and the batches would
+#: move forever. The number affects replicated rows, so a change needs a new feature level.
 BATCH_OVERHEAD = 192
 
 
@@ -75,7 +75,7 @@ class IndexRow(msgspec.Struct, frozen=True, gc=False):
     # The partition's digest before this batch. It is empty in rows of feature level 1.
     digest_before: _Bytes = b""
     changed_at: int = 0  # The log index of the row's last rewrite, or 0 if it was never rewritten.
-    # Bit i is set if record i was removed and is blank in the batch. A hole has no bits set.
+    # Bit i is set if record i was removed and is blank in the batch. This is 0 if ``is_hole`` is true.
     removed: int = 0
     chunk: ChunkRow | None = None  # The chunk of an archived batch, which lies in no log entry.
     # These are the bytes of an archived batch. They are empty in a row that stands for a whole chunk.

@@ -58,7 +58,7 @@ def find(r: Reader, topic_id: int, name: str) -> Locator | None:
 
 def scan(r: Reader, topic_id: int, after: tuple[int, int] = (0, 0)) -> Iterator[DelayedRow]:
     """Yield a topic's records in order of delivery, starting after the given due time and number."""
-    # Start at the first live row, or the scan would step over all rows deleted since LMDB's last commit.
+    # Start at the first existing row, rather than skip each row deleted since LMDB's last commit.
     first = _summary(r, topic_id)[2:]
     if not any(first):
         return

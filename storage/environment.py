@@ -71,8 +71,8 @@ class Environment:
         self._closed = False
         try:
             path.mkdir(parents=True, exist_ok=True)
-            # Set the owner before opening the environment. Doing so opens and closes the file, and closing
-            # any descriptor of a file releases LMDB's locks on it.
+            # Set the files' owner before LMDB opens them. ``inherit_owner`` opens and closes each file, and
+            # closing any descriptor of a file would release LMDB's locks on that file.
             for name in ("data.mdb", "lock.mdb"):
                 inherit_owner(path / name, within=path.parent, create=True)
             self.env: lmdb.Environment = lmdb.open(

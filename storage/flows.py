@@ -15,11 +15,11 @@ from holdfast.storage import flow_keys
 from holdfast.storage.port import Reader, Table, Writer
 
 _ROW = struct.Struct(">QIIqB")
-#: From feature level 4 on, this may follow the owner.
+#: From feature level 4 on, a row may continue after ``owner`` with the two ``restart_*`` fields.
 _RESTART = struct.Struct(">Qq")
-#: From feature level 5 on, this may follow the restart.
+#: From feature level 5 on, the two ``discarded_*`` fields may come next.
 _DISCARDED = struct.Struct(">qq")
-#: From feature level 7 on, this may follow the discarded range.
+#: From feature level 7 on, ``lost_below`` may come next.
 _LOST = struct.Struct(">q")
 #: From feature level 8 on, up to this many ranges of lost records may follow ``lost_below``.
 MAX_LOST_RANGES = 256
@@ -28,14 +28,14 @@ MAX_LOST_RANGES = 256
 class FlowRow(msgspec.Struct, frozen=True, gc=False):
     """Holds one group's state in one partition. A row of zeros is the same as no row."""
 
-    fence: int = 0  # The generation of the last assignment or seek, or 0 if there was none.
-    settled_above: int = 0  # The number of settled records above the floor.
+    fence: int = 0  # The group's generation at the last change of owner or seek, or 0 before the first.
+    settled_above: int = 0  # The number of settled records above the committed offset.
     retrying: int = 0  # The number of the flow's rows in ``retries``.
     settled_at_us: int = 0  # The log time at which a record was last settled.
     owner: str = ""  # The id of the member that owns the partition.
-    #: The log index of the last seek. Without a seek, it is the index of the group's first position, if
-    #: records followed that position (see ``notes_first_position``). It is 0 if neither happened since
-    #: feature level 4.
+    #: The log index of the last seek. Without a seek, it is the index at which the group began to read the
+    #: partition, if it began before the partition's end (see ``notes_first_position``). It is 0 if neither
+    #: happened since feature level 4.
     restart_index: int = 0
     #: The offset at which the group began to read after the entry at ``restart_index``.
     restart_offset: int = 0

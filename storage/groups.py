@@ -189,6 +189,6 @@ def digest(r: Reader) -> bytes:
 
 def _add_held(w: Writer, group: str, n: int) -> None:
     row = read(w, group) or GroupRow()
-    # Never go below 0. A recreated group's count omits the offsets that ``forget`` left behind, but deleting
-    # those offsets still lowers the count.
+    # Clamp at 0. If a group is deleted and created again, its count restarts at 0 while its old offsets still
+    # await deletion, and deleting them lowers the new count.
     write(w, group, GroupRow(max(row.held + n, 0), row.generation, row.definition))

@@ -171,7 +171,8 @@ def referenced_rows(r: Reader) -> Iterator[tuple[bytes, bytes]]:
     """
     wanted = r.scan_keys(Table.REFS)
     crc, extend, stored_crc = google_crc32c.value, google_crc32c.extend, _CRC.unpack_from
-    # Where the log is trimmed, JOURNAL has the same keys as REFS, so a scan saves a lookup for each entry.
+    # In the trimmed part of the log, only referenced entries remain, so JOURNAL and REFS have the same keys.
+    # Scanning both tables side by side saves a lookup for each entry.
     for row, key in zip(r.scan(Table.JOURNAL), wanted, strict=False):
         found, value = row
         # This inlines the check of ``parse_value``, because a call costs more than reading a small entry.
@@ -489,5 +490,5 @@ def _last_index(r: Reader) -> int:
     last = r.last_key(Table.JOURNAL)
     if last is not None and len(last) != _U64.size:
         raise damaged_table(Table.JOURNAL)
-    # The table's last key is not always the log's end, because all remaining rows may lie below the base.
+    # In a fully trimmed log, only old entries that hold records remain, and the log ends at ``base_index``.
     return base_index if last is None else max(base_index, _U64.unpack(last)[0])

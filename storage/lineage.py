@@ -19,8 +19,8 @@ _LETTERS, _AFTER_LETTERS = b"l", b"m"  # The receiving topic's id follows.
 _FULL, _AFTER_FULL = b"a", b"b"  # The id of a topic that has the source ANY_TOPIC follows.
 _KEY = struct.Struct(">cI")
 
-#: A topic with more sources than this gets the source ``ANY_TOPIC``, so an erase of any topic reports that it
-#: may hold copies.
+#: A topic with more sources than this gets the source ``ANY_TOPIC``. Every erasure then reports that this
+#: topic may hold copies of the erased records.
 MAX_SOURCES = 256
 ANY_TOPIC = "*"
 

@@ -102,7 +102,7 @@ class View(Reader):
                 # This inlines ``unsealed`` for speed, because a snapshot scans every row.
                 content = stored[_CONTENT]
                 if seal(key + content, seed) != stored[_SEAL]:
-                    # If a search does not find this row, its key is damaged and out of order.
+                    # If a lookup by key misses this row, its key is damaged and breaks the table's order.
                     is_found = 0 < len(key) <= MAX_KEY_BYTES and self.raw(table, key) == stored
                     raise damaged_row(table, key) if is_found else damaged_table(table)
                 yield key, content

@@ -372,7 +372,8 @@ def offset_at_time(
         if chunk is None or time_us <= chunk.first_append_us <= state.last_append_us:
             return low
         return _first_in(whole, chunk, lambda row: appended_by(whole, state, row) >= time_us)
-    # The running maximum may come from a trimmed batch, so skip batches whose own records are too early.
+    # The running maximum may stem from a batch that retention removed, so ``low`` may be too early. Scan on
+    # to the first batch whose own records are late enough.
     for scanned, row in enumerate(index_scan(r, topic_id, partition, low)):
         if row.max_timestamp_us >= time_us or scanned == _TIME_SCAN_LIMIT:
             if row.chunk is None or row.min_timestamp_us >= time_us:
@@ -651,7 +652,7 @@ def _decode(topic_id: int, partition: int, base: int, value: bytes) -> IndexRow:
         check,
         topic_id,
         partition,
-        appended_at or log_index,  # The batches of older rows are still in the entry that appended them.
+        appended_at or log_index,  # Older rows lack ``appended_at``, but their batches never moved.
         digest_before,
     )
 

@@ -21,8 +21,8 @@ _MEASURED = struct.Struct(">III")
 
 #: An entry's batches are never moved to free fewer bytes than this.
 MIN_UNUSED = 256
-#: An entry is *sparse* once its unused bytes reach its size divided by this number. So a move writes at most
-#: three bytes for each byte that it frees, and the unused bytes stay below a third of the used bytes.
+#: An entry is *sparse* (worth freeing) once 1/UNUSED_ONE_IN of its bytes are unused. With 4, a move writes at
+#: most three bytes for each byte that it frees, and unused bytes stay below a third of the used bytes.
 UNUSED_ONE_IN = 4
 
 

@@ -17,7 +17,7 @@ _ROW = struct.Struct(">HHBqqQB")
 _ERROR = struct.Struct(">qB")
 #: From feature level 5 on, the errors may be followed by this length and a traceback.
 _TRACEBACK = struct.Struct(">H")
-#: From feature level 8 on, this may follow the traceback.
+#: From feature level 8 on, ``RetryRow.width`` may follow the traceback.
 _WIDTH = struct.Struct(">H")
 #: From feature level 8 on, this bit may be set in the byte of the state.
 _POSTPONED = 0x80

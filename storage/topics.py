@@ -15,8 +15,8 @@ from holdfast.storage.port import Reader, Table, Writer
 # Fields of later releases follow after a zero byte, unless they are all 0.
 # From feature level 6 on, "d" + name -> what the deleted topics of this name held.
 _DELETED = struct.Struct(">QQ")
-#: The store keeps the "d" rows of this many deleted names. The "f" row holds the maximum values of all
-#: dropped "d" rows.
+#: The store keeps "d" rows for at most this many names that no topic uses. It merges older "d" rows into the
+#: single "f" row, which keeps the maximum of each field.
 _MAX_UNUSED_NAMES = 1000
 _FORGOTTEN = b"f"
 _ID = struct.Struct(">cI")
@@ -128,8 +128,8 @@ def write(w: Writer, row: TopicRow) -> None:
     if known is not None and known.name != row.name:
         raise StorageError(f"topic {row.id} is named {known.name!r}, not {row.name!r}")
     if known is None and (forgotten := w.get(Table.TOPICS, _FORGOTTEN)) and not any(deleted(w, row.name)):
-        # This name may have had a "d" row that was dropped, so give it the values of the "f" row. A needless
-        # warning to readers is better than a silent gap.
+        # An earlier topic of this name may have been deleted, and its "d" row merged into the "f" row. Assume
+        # so, because a needless warning to readers is better than a silent gap.
         w.put(Table.TOPICS, b"d" + row.name.encode(), forgotten)
     w.put(Table.TOPICS, by_name, _U32.pack(row.id))
     w.put(

@@ -181,7 +181,7 @@ class WriteAhead:
             OSError: the disk failed.
         """
         self._epoch, self._number, self._end = epoch, 0, 0
-        # Nothing depends on the empty record being durable, so a commit does not wait for its flush.
+        # Write the empty record that begins each epoch. It need not be durable, so it is not flushed.
         self._write(b"")
 
     def prepare(self, epoch: int) -> None:

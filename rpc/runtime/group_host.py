@@ -67,7 +67,7 @@ class GroupHost:
         self._waits: set[asyncio.Task[None]] = set()
         #: The error that ended this host, or None while it runs.
         self.ended: HoldfastError | None = None
-        #: The number of leadership transfers under way, and the function that stores leases before each.
+        #: The number of leadership transfers under way. ``store_leases`` is called before each transfer.
         self.transfers = 0
         self.store_leases: Callable[[], Awaitable[None]] | None = None
         self._topics_index = bridge.progress.topics_index
@@ -190,7 +190,7 @@ class GroupHost:
 
     def _show_later(self, index: int) -> None:
         if self.live.waits_for_rows:
-            # A result may come a moment before its effects can be read.
+            # An entry's result can arrive before its rows are readable, so reload them once they are.
             task = self._loop.create_task(self._show(index))
             self._waits.add(task)
             task.add_done_callback(self._waits.discard)
@@ -199,8 +199,8 @@ class GroupHost:
         try:
             await self._bridge.wait_applied(index, self._settings.call_timeout)
         except HoldfastError as error:
-            # The log's next answer repeats this wait. If no answer comes, the rows stay unread, so warn the
-            # operator.
+            # The result of the next proposal starts this wait again. If no such result comes, the group never
+            # reloads its rows, so warn the operator.
             logger.warning(
                 "the rows of a group cannot be read yet: %s; check the disk if this continues", error
             )

@@ -22,7 +22,7 @@ from holdfast.rpc.overload.quotas import Parts, Quotas
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: A write with idempotency keys is proposed at most this often, if other calls keep storing its keys first.
+#: A write is proposed again if another call stores one of its idempotency keys first. This limits the tries.
 _ROUNDS = 4
 
 
@@ -98,7 +98,8 @@ class Intake:
         """
         topics, size, priority = [], 0, None
         for name, part_size in parts:
-            # Jobs need no grant, except for the audit topic, because a client could aim a job at that topic.
+            # The leader's jobs skip the permission check, except for the audit topic: otherwise a client
+            # could write to that topic by making it the target of a job.
             if name == AUDIT_TOPIC or not (by_job or self._policy.may_publish(name)):
                 await self._policy.demand((Need("publish", "topic", name),))
             topic = self._topics.cached(name) or await self._topics.find(name, timeout)

@@ -98,14 +98,14 @@ class Node:
         self.started = clock.monotonic()
         self.events = events
         self.logged_events = logged = logged_events or events
-        #: Counts a refused publish by its error's reason. Only a real broker replaces this no-op.
+        #: Counts a refused publish by its error's reason. It does nothing until monitoring replaces it.
         self.count_refusal: Callable[[str], None] = lambda _: None
         self.limits = limits = settings.limits
         #: The limits of the copies that routes make.
         self.copy_limits = BatchLimits(
             max_record_bytes=limits.max_record_bytes, max_key_bytes=limits.max_key_bytes
         )
-        #: This maps each waiting route to its reason. It is replaced as a whole, so any thread may read it.
+        #: The reason why each stalled route waits. The dict is never changed in place, so it is thread-safe.
         self.waiting_routes: dict[str, str] = {}
         #: The reason for each erasure that waits, by its number.
         self.waiting_erasures: dict[int, str] = {}
@@ -113,7 +113,7 @@ class Node:
         self.erasure_warnings: deque[tuple[int, str]] = deque(maxlen=1_000)
         #: The number of archive objects that this node has searched or rewritten for erasures.
         self.purged_objects = 0
-        #: The one budget for the conditions of all filters, named replays and routes.
+        #: All filters, named replays and routes share this CPU budget for evaluating their conditions.
         self.pacer = Pacer()
         self.state_limits = StateLimits()
         self.delivery = bounds = delivery or _delivery_settings(settings)

@@ -28,13 +28,13 @@ from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: Each wait of a step may take this many seconds, whether for a repair, the guards, the log or the store.
+#: The timeout in seconds for each wait within a step: for a repair, for admission, for the log or the store.
 STEP_TIMEOUT_S = 10.0
 #: After this many refusals in a row, a job warns and pauses the work.
 MAX_REFUSALS = 16
 #: These refusals mean that the data has changed since the step was planned.
 CONFLICTS = (AlreadySettledError, FailedPreconditionError, FencedError, UnknownTopicError)
-#: The log counts as busy for this long after an entry of another writer.
+#: The log counts as busy for this many seconds after it has applied an entry that is not the job's own.
 _BUSY_S = 0.5
 
 

@@ -38,8 +38,8 @@ _FLUSH_S = 2.0
 #: longest names, a point takes less than 1 KiB.
 _POINTS_PER_REQUEST = 4_000
 
-#: The exporter checks for deleted topics and groups at this interval. It removes their series once those have
-#: not changed since the previous check.
+#: At this interval, the exporter removes the series of deleted topics and groups. A series that has changed
+#: since the previous check is kept until the next.
 _SWEEP_S = 60.0
 
 

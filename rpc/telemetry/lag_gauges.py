@@ -95,7 +95,7 @@ class LagGauges:
         # Groups with members come first, and then groups with a lag.
         found.sort(key=lambda lag: (lag.group not in counts, lag.records == 0))
         shown = found[: self._max_series]
-        # After an incomplete scan, the number of stored positions estimates the total at no further cost.
+        # If the scan stopped early, estimate the total from the number of committed offsets, which is free.
         total = len(found) if complete else max(len(found), begun)
         others = (name for name in names if name not in counts)
         listed = list(islice(chain(counts, others), self._max_series))
@@ -153,8 +153,8 @@ class LagGauges:
             if looked >= most:
                 break
             if name not in done:
-                # Groups without a lag are omitted unless all groups fit, because otherwise their series would
-                # come and go.
+                # If there are too many groups for one scrape, each scrape reads different groups. Omit those
+                # without a lag, or their series would come and go.
                 look(name, behind_only=not all_fit)
             self._looks.after = name
         self._behind = list(dict.fromkeys(lag.group for lag in found if lag.records))

@@ -39,7 +39,7 @@ from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2
 #: These limits on the topics shown, and on the partitions read for them, keep a scrape short.
 MAX_TOPICS = 1_000
 MAX_PARTITIONS = 4_000
-#: The sizes of up to this many partitions are read at each scrape. More sizes are cached for ``_SIZES_S``.
+#: With up to this many partitions, each scrape reads their sizes. With more, it caches them for ``_SIZES_S``.
 _FEW = 1_000
 _SIZES_S = 60.0
 

@@ -141,8 +141,8 @@ class LeaderLog:
         self._since: float | None = None
         #: The cause that was logged last for the present lack of a leader; empty if none was logged.
         self._cause = ""
-        #: Too many voters have lacked their data since this time. It is None if enough voters have their
-        #: data.
+        #: The time since which so many voters have lost their data that the rest is no majority, or else
+        #: None.
         self._emptied_since: float | None = None
 
     def look(self, progress: Progress, status: EngineStatus, now: float) -> None:
@@ -154,8 +154,8 @@ class LeaderLog:
             self._emptied_since = now
         if leader is None:
             self._since = now if self._since is None else self._since
-            # Advise a recovery only once the voters have been empty for a while, because new followers are
-            # briefly empty too.
+            # If voters seem to have lost their data, wait for ``_patience`` from that moment before advising
+            # a recovery, because new followers also have no data for a short time.
             if now - (self._since if self._emptied_since is None else self._emptied_since) >= self._patience:
                 self._log_leaderless(status, now - self._since, now)
             return

@@ -156,8 +156,8 @@ class AccessService(Service):
 
     async def _submit(self, event: AuditEvent, op: log_pb2.ChangeAccessOp, timeout: float) -> None:
         with self._store.read() as reader:
-            # The log compares this index when it applies the change, so that a delayed attempt cannot restore
-            # a grant or token that was removed meanwhile.
+            # The change is refused if an opposite change was applied after this log index. Otherwise a
+            # delayed attempt could restore a grant or token that was removed meanwhile.
             op.expected = journal.read_meta(reader).applied_index
         await self._node.submit(log_pb2.Op(change_access=op), timeout, event)
 
@@ -195,7 +195,7 @@ class AccessService(Service):
             answer = f"{identity} may {by.action} {by.pattern}"
         if self._policy.refuses or need == WRITE_TRAIL:
             return answer
-        # Also give the future answer, for an operator who prepares grants before turning on auth.required.
+        # Also say what auth.required would decide, so that an operator can test grants before turning it on.
         return f"everybody may do everything, as auth.required is not set; once it is: {answer}"
 
 

@@ -47,9 +47,9 @@ _START_S = 10.0
 _ANSWER_S = 3.0
 _LINK_S = 10.0
 _FOUNDING_S = 3.0
-#: A switch is refused if a standby needs more seconds than this to confirm the log's present end.
+#: A switch of sites is refused if a standby takes more seconds than this to reach the log's present end.
 _CATCH_UP_S = 3.0
-#: A standby has this many tries to confirm a new entry within an election timeout, as a voter must.
+#: To become a voter, a standby must confirm a new entry within an election timeout. It gets this many tries.
 _PROBES = 3
 #: A change polls for its condition at this interval.
 _LOOK_S = 0.05
@@ -140,8 +140,8 @@ class MembershipService(Service):
                 raise self._unknown(broker.replaces, present)
             self._check_addresses(broker, present)
             newcomers.append(await self._greet(broker))
-            # Call `placed` only for its checks. The change below assigns the site, because the site may get
-            # its name meanwhile.
+            # Call `placed` only for its checks, and discard the result. The active site may still get its
+            # name before the change below, so that change calls `placed` again.
             sites.placed(newcomers[-1], self._topology.configuration, self._status().site)
         for member in newcomers:
             await self._change(partial(_with, member, self._status().site), timeout)
@@ -305,7 +305,7 @@ class MembershipService(Service):
         except FailedPreconditionError:
             return f"does not answer at {standby.client}; restart it, repair the network, or remove it"
         for _ in range(_PROBES):
-            # An idle log says nothing about the link's speed, so send an entry that changes nothing.
+            # To measure how fast the standby follows even in an idle cluster, write a no-op entry.
             await self._bridge.submit(encode_op(log_pb2.Op(settle_objects={})), _ANSWER_S)
             end = self._engine.status().last_log_index
             if await self._comes_about(keeps_up, self._node.settings.raft.election_timeout_max_ms / 1000):

@@ -46,8 +46,7 @@ class ReturningMembers:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        #: These are the hashes of the members that have joined during the first term without naming a
-        #: history.
+        #: The hashes of the members that sent no history id and were admitted since the restore or recovery.
         self._joined: set[int] = set()
 
     def check(self, start: bus_pb2.SubscribeStart, progress: Progress) -> None:
@@ -65,7 +64,7 @@ class ReturningMembers:
         if len(self._joined) >= _MAX_MEMBERS or not is_first_term(self._store, progress):
             return
         member = hash((start.group, start.member_id))
-        # A plain member does not say which records it holds, so assume that it holds some.
+        # A member without a definition (``plain``) never reports ``holding``, so assume it holds records.
         if start.welcomed and member not in self._joined and (start.holding or start.plain):
             text = (
                 f"the cluster was restored or recovered since member {start.member_id!r} joined group "

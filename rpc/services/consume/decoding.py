@@ -24,8 +24,8 @@ class BatchDecoder:
         self._last: tuple[IndexRow, DecodedBatch] | None = None
 
     def decode(self, item: Slice) -> DecodedBatch:
-        # Always decode joined batches again. The cache compares only the first batch's row, so it would miss
-        # a rewrite of the later batches.
+        # Never use the cache for a slice that joins several batches. Its ``row`` shows a rewrite only of the
+        # first batch, so the cache could return stale records of the later batches.
         if self._last is None or self._last[0] != item.row or item.joined:
             self._last = (item.row, decode_batch(item.data))
         return self._last[1]

@@ -35,8 +35,8 @@ logger = logging.getLogger("holdfast.rpc.services.member_session")
 _FIRST_KINDS = ("start", "ack", "credit")
 #: While a member's queue of responses is full, the broker checks the queue at this interval.
 _CLOGGED_S = 0.01
-#: After a handler's transaction, the committed offsets wait this long for a delivery to carry them. The delay
-#: is harmless, because no handler waits for them.
+#: After a handler's transaction, the new committed offsets wait up to this long to be sent together with the
+#: next delivery. The delay is harmless, because no handler waits for these offsets.
 _COMMITTED_DELAY_S = 0.1
 
 
@@ -197,8 +197,8 @@ class MemberSession:
             self._wake.clear()
             if session.ended is not None:
                 raise session.ended
-            # Hold back confirmations while settled at-most-once records are still unsent, because a stopping
-            # member takes a confirmation to mean that no such record will follow.
+            # An at-most-once group settles records before it sends them. Hold back confirmations until those
+            # records are sent, because a stopping member takes a confirmation to mean that none will follow.
             message = self._next_control(
                 confirmations=self._confirmations_due() and not self._live.owes(session)
             )
@@ -245,8 +245,8 @@ class MemberSession:
 
     async def _wait(self, until: float) -> None:
         linger = self._session.holder.linger_until
-        # Use the linger time only if the member fetches. Only a fetch clears that time, so otherwise an
-        # expired time would make this loop spin.
+        # A batch waits for more credits until ``linger``. Ignore that time unless a fetch will follow: only a
+        # fetch clears it, so a time in the past would make the sending loop spin.
         if linger is not None and self._asks:
             until = min(until, linger)
         if self._confirmations_at is not None:

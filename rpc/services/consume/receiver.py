@@ -37,8 +37,8 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: One message to the group holds at most this many items. That is about half of the group's limit, because an
-#: ack counts both as an item and as an offset run.
+#: One ``Settle`` message holds at most this many items. That is about half of the group's ``MAX_ITEMS``,
+#: because each ack counts twice against that limit: once itself, and once for its range of offsets.
 _ITEMS = 8_000
 #: A call waits this many seconds for the repair of a damaged batch.
 _REPAIR_S = 1.0
@@ -91,7 +91,7 @@ class Receiver:
     ) -> None:
         self.request_id = ""
         self.answer: bus_pb2.ReceiveResponse | None = None
-        self._is_repeated = False  # A repeated call was given that response too.
+        self._is_repeated = False  # True once ``answer`` has also been sent to a retry of the call.
         # The stored lease names this many records. If fewer are in flight, the receiver has lost some.
         self._held = 0
         self._caller_until = 0.0  # A seek has ended the lease, but the caller may work until this time.
@@ -174,8 +174,8 @@ class Receiver:
                 unwrap(await self._propose(self.session.stored))
             except (OutcomeUnknownError, DeadlineExceededError) as error:
                 raise UnavailableError("the lease of the records could not be stored; retry") from error
-            # If the group was rebuilt meanwhile, it may have read the member's row before this lease was
-            # stored.
+            # Fail if the session ended during the write. The group was then perhaps rebuilt from the member's
+            # old row, which lacks this lease.
             if self.session.ended is not None:
                 raise self.why_ended()
 
@@ -202,7 +202,7 @@ class Receiver:
         again, settle = bus_pb2.ReceiveResponse(), bus_pb2.Settle()
         self._is_repeated = True
         if self.restored is not None:
-            # Release the restored lease, because its response was lost with the earlier leader.
+            # The previous leader's response never reached the caller, so give back the records it leased.
             self._release(self.restored)
         if self.answer is not None:
             again.ack_timeout_ms = self.answer.ack_timeout_ms
@@ -266,8 +266,8 @@ class Receiver:
             found += [(item, error) for item in part if (error := _refusal(item.token, refusals)) is not None]
         if not self.session.holder.in_flight:
             self.answer = None
-        # Store the lease again only if it still has records, or if some were nacked. Acks alone need no
-        # update, because a new leader ignores the settled records of a lease.
+        # Update the stored lease only if records are still in flight, or if some were nacked. If all were
+        # acked, the old lease is harmless, because a new leader ignores its settled records.
         if held and (nacks or self.session.holder.in_flight) and self.session.stored is lease:
             await self._store()
         return found
@@ -293,7 +293,7 @@ class Receiver:
     async def park_records(self, state: GroupState) -> None:
         """Park the held records until their leases end, which costs no attempt and binds the next leader."""
         items, timeout_at = [], self.session.renewed + state.definition.ack_timeout_ms / 1000
-        # The last record goes first, because a park voids the later leases of an ordered partition.
+        # Park in reverse order: in an ordered partition, parking a record ends the leases of later records.
         for received in reversed(self.answer.records if self.answer else ()):
             token = decode(received.token)
             if (partition := state.partitions.get(token.key)) is not None:

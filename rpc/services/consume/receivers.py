@@ -191,8 +191,8 @@ class Receivers:
         """
         self._check_host()
         with self._call():
-            # Refuse tokens of another history, because a restored cluster reuses offsets, fences and names of
-            # sessions.
+            # Refuse tokens from before a restore, or from another cluster. Such a token could settle the
+            # wrong record, because its offset and session id may now stand for a different delivery.
             refused: dict[str, HoldfastError] = {
                 item.text: HistoryChangedError(_OTHER_HISTORY)
                 for item in items
@@ -245,7 +245,7 @@ class Receivers:
         handled = {
             item.handled: item.text
             for item in items
-            # Drop an extension of a settled record without an error: the record's ack has only overtaken it.
+            # Silently skip a lease extension that arrives after its record was settled: the race is harmless.
             if not (isinstance(item.outcome, bus_pb2.Extension) and self._is_settled(item.token))
         }
         durable: asyncio.Future[Receipt] = self._loop.create_future()
@@ -318,7 +318,7 @@ class Receivers:
             self._check(request)
             self._rejoin()
             if state.owned:
-                # Further receivers would own no partition.
+                # Each partition has one owner, so receivers beyond the number of partitions would be idle.
                 most = min(most, len(state.partitions.by_key) or 1)
         if len(welcomed) < len(self._receivers) or any(receiver.idle for receiver in welcomed):
             return False
@@ -381,7 +381,7 @@ class Receivers:
             self._used_at = self._loop.time()
             if not self._calls:
                 for receiver in self._receivers.values():
-                    receiver.rest()  # No call is waiting for the records that the receiver would get.
+                    receiver.rest()  # Stop fetching, because no call is left to take the records.
 
     def _tick(self) -> None:
         """Keep idle receivers alive while calls run, and retire those that were unused for a while."""
@@ -420,8 +420,8 @@ class Receivers:
     async def _wait(self, until: float) -> None:
         future = self._loop.create_future()
         self._waiting[future] = None
-        # Wake up when a batch stops waiting for credits. Ignore busy receivers, whose expired times would
-        # make the loop spin.
+        # Also wake up at ``linger_until``, when a batch that waited for more credits is due. Ignore busy
+        # receivers: they do not fetch, so their time can stay in the past and make the caller's loop spin.
         lingers = (each.session.holder.linger_until for each in self._receivers.values() if each.idle)
         at = min([until, *(each for each in lingers if each is not None)])
         timer = self._loop.call_at(at, _end, future)

@@ -62,7 +62,7 @@ _MIN_HEARTBEAT_MS = 1_000
 _MAX_SILENCE_S = 2.0
 #: A merged replay looks up the start and the end of this many partitions before it lets other calls run.
 _PARTITIONS_PER_TURN = 64
-#: A replay with ``follow=True`` repeats those lookups in every round, so it pauses this long between turns.
+#: With ``follow=True`` those lookups recur for all new records, so pause this long after each set of them.
 _FOLLOW_PAUSE_S = 0.002
 
 
@@ -98,7 +98,7 @@ class ReplayService(Service):
         super().__init__(node)
         self._settings, self._egress, self._emit = node.delivery, node.egress, node.events
         self._active = 0
-        # If true, no leader answered the last barrier, and no leader has been known since.
+        # True if the last attempt to catch up found no leader. Replays then skip it until a leader is known.
         self._alone = False
 
     @property
@@ -222,7 +222,7 @@ class ReplayService(Service):
                 if announcement is None:
                     await watch.wait(self._settings.idle_check)
                 else:
-                    # Do not wait, so that the next round finds what was appended before this watch began.
+                    # Watch the new partitions, and read again at once: the watch misses earlier appends.
                     watch.add((ref.topic_id, ref.partition) for ref in refs)
 
     @contextmanager
@@ -412,8 +412,8 @@ class _Reading:
             except (DamagedRowError, GapError):
                 if not moved:
                     raise
-                # Send the records that were read from other partitions first. The next read begins with this
-                # partition.
+                # Postpone the error, so that the records already read from other partitions are sent. The
+                # next read begins with this partition, and raises the error then.
                 self._turn = at
                 break
             room -= used
@@ -487,7 +487,7 @@ class _Reading:
                 used += added.bytes
                 self.records_read += added.records
                 if used >= room:
-                    # The rest of the step is read again for the next message.
+                    # The message is full. Move the cursor back, so that the next message gets the rest.
                     cursor.offset = added.next_offset
                     break
         cursor.done = self._finished(cursor) or (step.finished and cursor.offset == step.next_offset)

@@ -51,13 +51,13 @@ class LeaderPipe:
             async for response in call:
                 with egress.sending(len(response)):
                     yield response
-                # Wait for room before reading the next response, so that the leader holds that response
-                # meanwhile.
+                # Read the next response only when there is room to send it. Until then it stays with the
+                # leader, and takes no memory here.
                 await egress.turn()
         except grpc.aio.AioRpcError as error:
             raise failure(error, address, no_leader) from error
         except asyncio.CancelledError:
-            # Our own task was cancelled, or `leader_is` gave up the call.
+            # Either this task was cancelled, or `leader_is` cancelled the call because the leader changed.
             if self._channel.given_up(call):
                 raise no_leader(address) from None
             raise

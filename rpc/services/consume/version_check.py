@@ -10,7 +10,7 @@ from holdfast.storage import journal, leaderships
 from holdfast.storage.leaderships import Leadership
 from holdfast.storage.port import Reader
 
-#: A version holds an applied index, and the leadership that wrote the entry at that index.
+#: A version holds an applied log index, and the ``Leadership`` (a leader's term) that wrote that entry.
 _VERSION = struct.Struct(">QQII")
 
 

@@ -40,7 +40,7 @@ from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
 CALL_SECONDS = 5.0
-#: One step is retried for this long. The brokers remember its answer for longer (redrive.KEEP_MS).
+#: A step is retried for this long. That is below ``redrive.KEEP_MS``, so a retry gets the stored answer.
 _STEP_SECONDS = 30.0
 #: The pause between two tries doubles from the first value up to the second.
 _PAUSES = (0.02, 1.0)

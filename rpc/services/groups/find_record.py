@@ -131,7 +131,7 @@ class FindRecordService(Service):
             return read_record(reader, place)
 
     def _fill(self, each: groups_pb2.RecordInGroup, place: RecordLocation, found: Whereabouts) -> None:
-        # Look for a holder of a missed record too, because a member can still work on it after retention.
+        # A missed record counts as settled, but a member that got it before its removal may still hold it.
         if not found.settled or groups_pb2.RECORD_CAVEAT_MISSED in found.caveats:
             each.member = holding_member(
                 self._node, each.group, (place.topic.id, place.partition), place.offset

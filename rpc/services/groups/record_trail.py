@@ -70,7 +70,7 @@ class RecordTrail:
             elif not is_complete:
                 each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
             elif not each.caveat and self._record is not None:
-                # Check after the search, because retention may have removed the letter meanwhile.
+                # Ask only after the search whether retention removed letters, as it may do so meanwhile.
                 check = partial(self._lacks_letters, dead, self._record, created_us)
                 if await self._bridge.read_repaired(check, self._until - self._clock.monotonic()):
                     each.caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED
@@ -116,7 +116,7 @@ class RecordTrail:
         elif not search.done:
             each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
         elif self._record is None:
-            each.caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED  # Its copy may be removed too.
+            each.caveat = groups_pb2.RECORD_CAVEAT_RECORD_REMOVED  # The redriven copy may be gone too.
 
     async def _run(self, search: Search, *, find_all: bool = False) -> None:
         """Run a search until its first hit, or until its end with ``find_all``. Stop when the time is up."""

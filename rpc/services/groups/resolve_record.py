@@ -44,8 +44,8 @@ _ACTIONS = {
     groups_pb2.RESOLUTION_DISCARD: "discard record",
 }
 _GIVEN_UP = "given up by an operator"
-#: These limit one operation's additional records, the bytes of its dead letters, and the time for planning
-#: it.
+#: The limits of one operation: its records after the first, the bytes of its dead letters, and the seconds
+#: spent on planning it.
 _MAX_MORE, _MAX_BYTES, _MAX_SECONDS = 250, 512 << 10, 0.1
 
 
@@ -109,7 +109,7 @@ class ResolveRecordService(Service):
             try:
                 other = self._plan(request, offset, plan.cache)
             except HoldfastError:
-                break  # Stop here. The caller gets this error once a later call begins with this record.
+                break  # The caller retries from this record, and gets the error from that call.
             batches = plan.batches + other.batches
             if sum(map(len, batches)) > _MAX_BYTES or self._clock.monotonic() > end:
                 break
@@ -164,8 +164,8 @@ class ResolveRecordService(Service):
             )
         failed = None if live is None else live.flow.retrying.get(offset)
         is_pending = failed is not None and (failed.charged or row is None)
-        # Only a discard may go ahead: it does not need the stored failure, and must work while the disks have
-        # no room for a dead letter.
+        # Refuse while the record's last failure is not stored yet. A discard is exempt: it does not need that
+        # failure, and must work even when the disks have no room for a dead letter.
         if is_pending and request.resolution != groups_pb2.RESOLUTION_DISCARD:
             raise UnavailableError(f"the last failure of {named} is not stored yet; retry")
 
@@ -186,7 +186,7 @@ class ResolveRecordService(Service):
         if partitions.has_record(reader, *charge.key, place.offset):
             columns = plan.cache.at(reader, *charge.key, place.offset)
             record = column(columns.batch, place.offset - columns.base)
-        # Make no dead letter of an erase's tombstone, because the letter would copy the erased key.
+        # A tombstone that an erasure appended gets no dead letter, which would copy the erased key.
         if record is not None and not is_from_erase(record.value, record.headers):
             letter = DeadLetterMaker(plan.cache).make(
                 reader, op.group, definition, place.topic.name, charge, attempts, self._bridge.stamp_us()

@@ -11,8 +11,8 @@ from holdfast.storage.port import Reader
 def near_pause(reader: Reader, group: str, definition: Definition, flow: FlowLag) -> str:
     """Describe the limit that a partition is approaching, or return an empty text."""
     uses = [(flow.retrying, definition.max_retrying, "wait for a retry or are parked (max_retrying)")]
-    # Ordinary work can also fill a window of ``max_unacked`` records. So warn only if records are failing, or
-    # if ``max_ahead`` exceeds ``max_unacked``.
+    # If ``max_ahead`` equals ``max_unacked``, even a healthy group can reach these two limits. In that case,
+    # warn about them only while records are failing.
     may_warn = flow.retrying or definition.max_ahead > definition.max_unacked
     if may_warn and 2 * (flow.end - flow.floor) >= definition.max_unacked:
         chunks = acks.scan(reader, flow_keys.flow_key(group, *flow.key))

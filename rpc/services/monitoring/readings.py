@@ -17,9 +17,9 @@ from holdfast.storage import topics
 Reading = tuple[str, str, float]
 
 _DAY_S = 86_400
-#: Counts cover this many minutes, as the alerts' ranges do.
+#: Counts cover this many minutes, to match the time ranges in the alert rules.
 _MINUTES = 5
-#: A share is reported only from this many deliveries on, because a smaller sample says little.
+#: Failures are divided by at least this many deliveries, so that a small sample cannot inflate their rate.
 _FEW_DELIVERIES = 20
 _JUMP_S = 0.5
 #: An observation is kept for a day, unless this table gives another number of seconds.

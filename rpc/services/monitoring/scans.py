@@ -22,10 +22,10 @@ from holdfast.v1 import groups_pb2
 
 _T = TypeVar("_T")
 
-#: A scan of at most this many rows is repeated for every caller.
+#: The result of a scan of at most this many rows is not cached, so every caller gets a fresh result.
 FREE_ROWS = 200
-#: A scan of more rows is reused for this long per row. Reading a row takes about 30 us, so scans take 0.6 %
-#: of a core.
+#: The result of a larger scan is cached for this many seconds per row read. Reading a row takes about 30 us,
+#: so scans take 0.6 % of a core.
 SECONDS_PER_ROW = 0.005
 #: Rates are measured over at least this many seconds, unless the broker has only just started.
 _RATE_SECONDS = 10.0
@@ -141,7 +141,7 @@ def scan_topics(store: Store, scan: Scan[TopicCount]) -> Iterator[None]:
                 scan.totals[row.name] = end = sum(state.next_offset for state in states)
                 kept = end - sum(state.start_offset + state.rewrites.removed for state in states)
                 scan.found[row.name] = TopicCount(row.partitions, kept, sum(state.bytes for state in states))
-                # Four partitions count as one row, as one pass is much cheaper than single reads.
+                # Count four partitions as one row, because scanning them is much cheaper than separate reads.
                 scan.rows += 1 + len(states) // 4
         yield
 

@@ -231,7 +231,7 @@ class PublishService(Service):
         raw = await incoming.next(stream)
         if raw is None:
             return False
-        # Cap the size, because an oversized request is dropped and only its refusal is kept.
+        # An oversized request is refused and dropped below, so it needs no room beyond the limit.
         size = min(len(raw), self._limits.max_inflight_bytes)
         await stream.room_for(size)
         await incoming.admit(size)
@@ -273,8 +273,8 @@ class PublishService(Service):
         if message.records or message.batches or request.batches:
             raise invalid("reserve_bytes", "a reservation must not have records")
         self._check_size(message.reserve_bytes)
-        # Wait for the earlier requests first. Answers are sent in order, so reserved capacity would be unused
-        # until then.
+        # Reserve only after all earlier requests are answered. Answers go out in order, so until then the
+        # client would not learn of the reservation, and its capacity would lie unused.
         await stream.room_for(message.reserve_bytes, 0)
         ticket = await self._admit(message, message.reserve_bytes, entry, incoming, stream)
         incoming.urgent = ticket.priority is Priority.CRITICAL
@@ -322,7 +322,7 @@ class PublishService(Service):
         except BaseException:
             ticket.release()
             raise
-        # The ticket is released before the answer is sent, so that a client that does not read holds no room.
+        # Free the capacity as soon as the write ends, so that a client that reads no answers cannot hold it.
         entry.future.add_done_callback(ticket.release)
 
     async def _propose(

@@ -262,7 +262,7 @@ class PublishEncoder:
         self, request: bus_pb2.PublishRequest, topic: TopicFacts, keyless: int | None = None
     ) -> tuple[log_pb2.Op, list[bytes], list[int], Iterable[list[int]]]:
         """Return the operation, its batches, the partition of each record, and the records of each batch."""
-        # Each column takes one pass in C, which is faster than Python code for each record.
+        # ``map`` extracts a field from all records in C, which is faster than a Python loop over the records.
         records = list(request.records)
         keys = list(map(_KEY, records))
         spread = self._spread(request, topic, keys, keyless)

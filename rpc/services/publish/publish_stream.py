@@ -74,8 +74,8 @@ class Incoming:
         """Read a request, or return None at the end of the stream. The caller then calls ``admit``."""
         # Reserve no room after a refusal, because the next request may come much later.
         if self._admission.crowded and flow.refusal is None:
-            # First wait until the stream is below its share, and only then reserve room. A client that waits
-            # for answers sends nothing, so room reserved earlier would be unused.
+            # Wait until the stream uses less than its share of the capacity before reserving more. A client
+            # at its limit sends nothing until it gets answers, so an earlier reservation would lie unused.
             await flow.room_for(self._expected, self._admission.share)
             if self._expected:
                 await self._keep_room()
@@ -120,9 +120,9 @@ class StreamWindow:
         self._room: asyncio.Future[None] | None = None  # The reader awaits this for room.
         self.reader: asyncio.Task[None] | None = None
         self.closing = False
-        #: The stream's calls and bytes at the load shedder.
+        #: The load shedder counts this stream's calls and bytes here.
         self.usage = Usage()
-        #: After an early refusal, all requests fail with this error until one sets ``resumes``.
+        #: After a refusal for overload, requests fail with this error until the client sets ``resumes``.
         self.refusal: HoldfastError | None = None
         self.reservation = Reservation(emit)
 

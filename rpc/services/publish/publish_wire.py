@@ -10,7 +10,7 @@ import msgspec
 from holdfast.codec.wire_format import OpenBatch, open_batch, read_varint
 from holdfast.v1 import bus_pb2
 
-#: Protobuf parses requests below this size faster, despite its copies.
+#: Below this size, protobuf's own parser is faster than this module's, although it copies the batches.
 OPEN_BYTES = 16 << 10
 
 _BATCHES = 0x1A

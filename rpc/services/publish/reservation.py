@@ -20,7 +20,7 @@ from holdfast.rpc.runtime.intake import Ticket
 from holdfast.v1 import bus_pb2
 
 #: Capacity stays reserved for only this many seconds, so that a stopped client cannot block others for long.
-#: A request that arrives later passes the guards like any other request.
+#: A request that arrives later goes through admission like any other request.
 HELD_S = 0.1
 #: A stream is no longer expected to send large requests after this many small ones in a row.
 SMALL_IN_A_ROW = 16
@@ -70,7 +70,7 @@ class Reservation:
                 self._emit(ReservationEnded("used"))
             return ticket
         if same_kind and size == reserved.reserve_bytes:
-            ticket.refund()  # Refund the quota, because the late request is charged again by the guards.
+            ticket.refund()  # The reservation has expired, so admission charges the request's quota again.
         self._free(ticket, "cancelled")
         return None
 

@@ -126,8 +126,8 @@ class SchemaCheck:
         return schema.validator.accepts_all(values)
 
     def _spend(self, work: int) -> None:
-        # Cap the charge, because the work is an upper estimate and a large overdraft would make the pacer
-        # rest far too long.
+        # Charge the CPU budget at most ``TURN_WORK``. ``work`` is a worst-case estimate, and charging all of
+        # it could pause schema checks for far too long.
         self._pacer.spend(min(work, TURN_WORK))
 
     async def _refusal(self, schema: TopicSchema, batch: _Batch, position: int) -> SchemaError | None:

@@ -144,8 +144,8 @@ class TransactService(Service):
             priority = _priority([self._topics.cached(item.topic) for item in request.appends])
             self._admission.enter(size, urgent=priority is Priority.CRITICAL)
         try:
-            # Forward delays to the leader, whose clock decides when they end. Forward consumed records of a
-            # session too, because only the leader knows their leases.
+            # Forward the request if it has delayed records, because the leader's clock sets their due time.
+            # Also forward it if it consumes leased records, because only the leader knows the leases.
             if not self._leader.leads and (request.delays or any(item.session for item in request.consume)):
                 await self._check(request)
                 return await self._leader.unary(PATH, raw, context, timeout)
@@ -189,15 +189,15 @@ class TransactService(Service):
         rows: dict[str, TopicRow] = {}
         claims: list[SessionClaim] = []
         ticket: Ticket | None = None
-        # The claims get this outcome if the call is cancelled, because the operation continues without the
-        # caller.
+        # If the call is cancelled, the transaction may still commit. So the claims on the consumed records
+        # end with an unknown outcome, unless the code below sets another.
         outcome: HoldfastError | None = OutcomeUnknownError("the caller did not wait for the answer")
         try:
             try:
                 for name in names:
                     rows[name] = self._topics.cached(name) or await self._find(name, deadline)
                 consume = [self._settle(item, rows, claims) for item in request.consume]
-                # The records are claimed first, so that their leases do not end while the guards wait.
+                # ``_settle`` has claimed the records, so their leases cannot expire while admission waits.
                 with self._at_work(request.transaction_id):
                     ticket = await self._admit(request, deadline)
                 transaction = Transaction(request, rows, consume, self._encoder, self._state)
@@ -219,8 +219,8 @@ class TransactService(Service):
             if response.repeated_call:
                 if ticket is not None:
                     ticket.refund()
-                # An earlier call of this transaction has settled the records. Give up any claims: they exist
-                # only if a seek has reopened the records since.
+                # An earlier call of this transaction has settled the records. This call can have claimed them
+                # only if a seek has delivered them again since, so give up those claims.
                 outcome = AlreadySettledError("an earlier call of this transaction has settled them")
                 for claim in claims:
                     claim.renounce()
@@ -284,7 +284,7 @@ class TransactService(Service):
     async def _propose(
         self, transaction: Transaction, ticket: Ticket, claims: list[SessionClaim], deadline: float
     ) -> bus_pb2.TransactResponse:
-        # Only the leader that leased the records may settle them, because a later leader leases them again.
+        # Commit only in the term of the leases, because a later leader may lease the records to others.
         term = claims[0].term if claims else 0
         done = await ticket.commit(transaction, transaction.records, _until(deadline), term)
         if done is not None:
@@ -390,8 +390,8 @@ def _settle_places(
         settle.flows.add(
             topic_id=topic_id,
             partition=place.partition,
-            # Use the present fence if the caller names none, so that the log refuses this transaction if a
-            # seek comes first.
+            # A seek changes the partition's ``fence`` number. If the caller sent none, use the present
+            # number, so that the transaction is refused if a seek is applied before it.
             fence=place.fence or flow.fence,
             base=place.base,
             runs=place.runs,
