@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import ExitStack, suppress
 
 import holdfast
 from holdfast.cli.framework.options import find_target
-from holdfast.cli.framework.session import open_connection
+from holdfast.cli.framework.session import connect_socket
 from holdfast.cli.output.printing import note
 from holdfast.errors import HoldfastError
 
@@ -59,18 +60,14 @@ async def _listens(address: str) -> bool:
     A broker, even a frozen one, keeps the connection open for a handshake. A proxy in front of a stopped
     broker accepts the connection too, but then closes it.
     """
-    try:
-        reader, writer = await asyncio.wait_for(open_connection(address), _ANSWER_SECONDS)
-    except OSError:
-        return False
-    try:
-        return bool(await asyncio.wait_for(reader.read(1), _HANG_UP_SECONDS))
-    except TimeoutError:
-        return True
-    except OSError:
-        return False
-    finally:
-        writer.close()
+    with ExitStack() as sockets, suppress(OSError):
+        if (probe := await asyncio.wait_for(connect_socket(address, sockets), _ANSWER_SECONDS)) is not None:
+            try:
+                async with asyncio.timeout(_HANG_UP_SECONDS):
+                    return bool(await asyncio.get_running_loop().sock_recv(probe, 1))
+            except TimeoutError:
+                return True
+    return False
 
 
 def _check_sibling(node_id: str, info: holdfast.ClusterInfo | None, history: str, last_index: int) -> str:

@@ -6,7 +6,7 @@ import asyncio
 import os
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, ExitStack, suppress
 from operator import countOf
 from typing import Any, TypeVar
 
@@ -25,8 +25,6 @@ _REFUSED_SECONDS = 0.4
 #: The wait while an address is silent. It allows for a lost packet, which TCP sends again after a second.
 _SILENT_SECONDS = 2.5
 _AGAIN_SECONDS = 0.05
-#: If one address of a host name is silent for this long, the next one is tried in parallel.
-_NEXT_ADDRESS_SECONDS = 0.25
 #: This environment variable sets how many seconds a command waits for brokers to start.
 _WAIT = "HOLDFAST_CLI_WAIT"
 _START_A_BROKER = (
@@ -119,38 +117,37 @@ async def requires_tls(endpoints: str) -> TlsError | None:
     return None
 
 
-async def open_connection(address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Open a TCP connection to host:port."""
-    host, _, port = address.rpartition(":")
-    return await asyncio.open_connection(
-        host.strip("[]"), int(port), happy_eyeballs_delay=_NEXT_ADDRESS_SECONDS
-    )
-
-
 async def takes_connections(address: str) -> bool:
     """Tell whether anything listens at host:port."""
+    with ExitStack() as sockets:
+        return await connect_socket(address, sockets) is not None
+
+
+async def connect_socket(address: str, sockets: ExitStack) -> socket.socket | None:
+    """Return a socket that is connected to host:port, or None. ``sockets`` closes all opened sockets."""
     host, _, port = address.rpartition(":")
     loop = asyncio.get_running_loop()
 
     # The addresses of the host are tried in parallel here, because asyncio's own way of doing so leaks the
     # connected socket if the caller is cancelled.
-    async def connects(family: int, target: tuple[Any, ...]) -> bool:
-        with suppress(OSError), socket.socket(family) as probe:
+    async def connect(family: int, target: tuple[Any, ...]) -> socket.socket | None:
+        with suppress(OSError):
+            probe = sockets.enter_context(socket.socket(family))
             probe.setblocking(False)
             await loop.sock_connect(probe, (target[0], int(port), *target[2:]))
-            return True
-        return False
+            return probe
+        return None
 
     try:
         found = await loop.getaddrinfo(host.strip("[]"), None, type=socket.SOCK_STREAM)
     except OSError:
-        return False
-    tries = [loop.create_task(connects(family, target)) for family, *_, target in found]
+        return None
+    tries = [loop.create_task(connect(family, target)) for family, *_, target in found]
     try:
         for answer in asyncio.as_completed(tries):
-            if await answer:
-                return True
-        return False
+            if (connected := await answer) is not None:
+                return connected
+        return None
     finally:
         await cancel(tries)
 
