@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import create_autospec
 
 import pytest
 
@@ -12,6 +13,7 @@ from holdfast.client.model.monitoring import merge_activity
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
 from holdfast.errors import InvalidArgumentError, LimitExceededError, UnknownGroupError
 from holdfast.rpc.services.monitoring import scans
+from holdfast.rpc.services.monitoring.outbox_reports import OutboxReports
 from holdfast.testing import TestBus
 from holdfast.v1 import monitoring_pb2
 from holdfast.v1.methods import Monitoring
@@ -135,6 +137,8 @@ async def test_reports_of_outboxes_are_bounded_and_expire(client, test, monkeypa
             await client.report_outbox("outbox", "a", rows)
         with pytest.raises(LimitExceededError):
             await client.report_outbox("outbox", "b", 1)
+        with pytest.raises(LimitExceededError):
+            await client.report_outbox("outbox", "b", 0)
         assert (await client.activity()).set_aside == (("outbox", "a", 2),)
         await test.advance(301)
         assert not (await client.activity()).set_aside
@@ -149,9 +153,13 @@ async def test_the_outboxes_of_one_topic_leave_room_for_others(client, test):
         await client.report_outbox("outbox", "b", 1)
 
 
-def test_the_end_of_an_outboxs_trouble_reaches_every_broker():
+def test_the_end_of_an_outboxs_trouble_reaches_every_broker_once(monkeypatch):
+    add = create_autospec(OutboxReports.add, side_effect=OutboxReports.add)
+    monkeypatch.setattr(OutboxReports, "add", add)
+
     async def story(bus, _):
         await bus.report_outbox("outbox", "a", 0)
+        assert add.call_count == 3
         async with bus._survey(2.0) as survey:
             answers = await survey.ask_known(Monitoring.GetActivity, monitoring_pb2.GetActivityRequest())
         assert [[report.rows for report in each.outboxes] for each in answers.values()] == [[0]] * 3

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from holdfast.client.calls.base import Calls
 from holdfast.client.calls.topic_requests import to_cluster_info, to_digests
 from holdfast.client.model.cluster_health import BrokerHealth, ClusterHealth, health_fault
@@ -17,7 +19,7 @@ from holdfast.client.model.monitoring import (
 from holdfast.client.model.times import Duration, Time, moment_us, seconds_of, to_seconds, to_wait
 from holdfast.client.model.types import PartitionDigest
 from holdfast.client.transport.survey import NoAnswer
-from holdfast.errors import FailedPreconditionError, UnavailableError
+from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError
 from holdfast.v1 import cluster_pb2
 from holdfast.v1 import monitoring_pb2 as pb
 from holdfast.v1.methods import Cluster, Monitoring
@@ -133,12 +135,14 @@ class MonitoringCalls(Calls):
             rows=to_whole(rows, "rows"),
             age_seconds=to_wait(age, "age"),
         )
-        await self._connected.call(Monitoring.ReportOutbox, report, timeout)
         if report.topic and not (report.rows or report.age_seconds):
             # Tell every broker, or a broker that kept an old report would show it again after a restart.
-            async with self._survey(_CLEARING_SECONDS) as survey:
-                addresses = [each.address for each in self._connected.endpoints]
-                await survey.ask(addresses, Monitoring.ReportOutbox, report)
+            # If no broker takes the report, the call below retries it and raises the error.
+            with suppress(HoldfastError):
+                async with self._survey(_CLEARING_SECONDS) as survey:
+                    await survey.ask_known(Monitoring.ReportOutbox, report)
+                return
+        await self._connected.call(Monitoring.ReportOutbox, report, timeout)
 
     async def summary(
         self,
