@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import partial
 from itertools import islice
 from typing import TypeVar
 
@@ -95,6 +96,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         )
         unseen = await checks.listed(checks.unseen()) if whole else []
     activity = Activity() if isinstance(history, HoldfastError) else history
+    on_time = _on_time(diagnoses)
     space = space_of(health, activity)
     expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
     found = [*findings.of_cluster(health, activity, expiry, now), *findings.of_replication(health)]
@@ -107,7 +109,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         *archive[:limit],
     ]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
-        found += findings.of_groups(behind, failing, stuck, _on_time(diagnoses), now, limit)
+        found += findings.of_groups(behind, failing, stuck, on_time, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
     found += [*islice(findings.of_replays(replays, now), limit), *of_readings(activity, limit)]
     found += [*findings.of_outboxes(activity, limit), *findings.of_totals(activity)]
@@ -117,7 +119,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     if checks.failures:
         found.append(Finding("unchecked", "warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")
-    return Checkup(found, health, activity, behind, space, expiry, _on_time(diagnoses))
+    return Checkup(found, health, activity, behind, space, expiry, on_time)
 
 
 async def groups_on_time(bus: Client, summary: Summary) -> frozenset[str]:
@@ -150,33 +152,28 @@ class _Checks:
         result = await self.attempt(call)
         return [] if isinstance(result, HoldfastError) else result
 
-    async def stuck(self, groups: list[str], now: datetime) -> dict[str, StuckRecord]:
-        """Return the record that has been stuck longest, for each group in which it needs a person."""
+    async def of_each(self, groups: list[str], call: Callable[[str], Awaitable[_T]]) -> dict[str, _T]:
+        """Make a call for each group, a few at a time, and return the results of those that succeed."""
 
-        async def longest(group: str) -> list[StuckRecord]:
+        async def ask(group: str) -> list[tuple[str, _T]]:
             try:
                 async with self._turn:
-                    return await self._bus.stuck_records(group, limit=1, timeout=self._timeout)
+                    return [(group, await call(group))]
             except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
                 # The group was deleted, or the caller may see only its lag, which `unseen` reports.
                 return []
 
-        answers = await asyncio.gather(*(self.listed(longest(group)) for group in groups))
-        pairs = zip(groups, answers, strict=True)
-        return {group: record for group, records in pairs for record in records if _needs_person(record, now)}
+        answers = await asyncio.gather(*(self.listed(ask(group)) for group in groups))
+        return dict(pair for answer in answers for pair in answer)
+
+    async def stuck(self, groups: list[str], now: datetime) -> dict[str, StuckRecord]:
+        """Return the record that has been stuck longest, for each group in which it needs a person."""
+        found = await self.of_each(groups, partial(self._bus.stuck_records, limit=1, timeout=self._timeout))
+        return {group: it for group, records in found.items() for it in records if _needs_person(it, now)}
 
     async def diagnoses(self, groups: list[str]) -> dict[str, GroupDiagnosis]:
         """Return the diagnosis of each group that the caller may examine."""
-
-        async def diagnose(group: str) -> list[GroupDiagnosis]:
-            try:
-                async with self._turn:
-                    return [await self._bus.diagnose_group(group, timeout=self._timeout)]
-            except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
-                return []  # The group was deleted, or the caller may see only its lag.
-
-        answers = await asyncio.gather(*(self.listed(diagnose(group)) for group in groups))
-        return {found.group: found for each in answers for found in each}
+        return await self.of_each(groups, partial(self._bus.diagnose_group, timeout=self._timeout))
 
     async def tokens(self) -> list[TokenInfo]:
         """Return all tokens to an administrator, and everybody else's own."""
