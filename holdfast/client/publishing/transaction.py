@@ -538,11 +538,11 @@ class Transaction:
                     base, runs = runs_of(sorted(offsets))
                     consumed.offsets.add(slot=alias, lease=number, base=base, runs=runs)
                 continue
-            by_place: dict[tuple[str, int], list[int]] = {}
+            by_partition: dict[tuple[str, int], list[int]] = {}
             for topic, partition, offset in records:
-                by_place.setdefault((topic, partition), []).append(offset)
+                by_partition.setdefault((topic, partition), []).append(offset)
             fence = source.fence if _is_leaseless(source) else _no_fence
-            for (topic, partition), offsets in sorted(by_place.items()):
+            for (topic, partition), offsets in sorted(by_partition.items()):
                 base, runs = runs_of(sorted(offsets))
                 consumed.places.add(
                     topic=topic, partition=partition, fence=fence(topic, partition), base=base, runs=runs
@@ -574,7 +574,7 @@ class Transaction:
 
 
 def _align_keys(records: bus_pb2.TopicRecords, added: int) -> None:
-    """Give each record an empty idempotency key if it has none but others do. The last keys are new."""
+    """Fill in empty idempotency keys, so that the last ``added`` keys belong to the last records."""
     keys = records.idempotency_keys
     if keys and (missing := len(records.records) - len(keys)):
         keys[len(keys) - added : len(keys) - added] = [b""] * missing
