@@ -52,7 +52,7 @@ def _narrowed(name: str | None) -> typer.Typer:
 def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit code."""
     as_json = "--json" in arguments
-    # `apply` exits with 1 if the cluster differs, as diff does, so its failures need another status.
+    # Like diff, `apply` exits with 1 to report differences, so its failures need another exit status.
     failed = USAGE if "apply" in arguments[:1] else FAILED
     try:
         tree = command_tree(arguments[0] if arguments else None)

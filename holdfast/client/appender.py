@@ -152,7 +152,7 @@ class Appender:
     async def _append(self, records: Sequence[NewRecord]) -> list[BatchAck]:
         async with self._turn:
             if self.doubtful:
-                # New records would reuse the sequence numbers, and brokers would drop them as duplicates.
+                # New records would reuse those records' sequence numbers, and be dropped as duplicates.
                 raise FailedPreconditionError("earlier records may or may not be stored; use a new Appender")
             await self._read_topic()
             acks: list[BatchAck] = []
@@ -257,7 +257,7 @@ class Appender:
             else:
                 request.producer_id = self._producer_id
                 batch.base_sequence = self._sequences.get(partition, 0)
-        # Old brokers would silently ignore the idempotency keys. Only such brokers report no key TTL.
+        # A broker that reports no key TTL is too old for idempotency keys, and would silently ignore them.
         if not request.producer_id and not self._key_seconds:
             raise FailedPreconditionError(idempotency_ttl_advice(self._topic))
         return request

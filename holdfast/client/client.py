@@ -107,7 +107,7 @@ class Client(
         self.clock = Clock()
         self.lifespan: Callable[[Client], AbstractAsyncContextManager[object]] | None = None
         self._session: Session | None = None
-        #: Without a tracer, all transactions of one second share one empty set of spans.
+        #: Without a tracer, this caches a second and the empty spans that all its transactions share.
         self._untraced: tuple[int, TransactionSpans] | None = None
         self._subscriptions: set[Subscription | Membership] = set()
         self._host = HandlerHost(
@@ -408,7 +408,8 @@ class Client(
         else:
             credentials = self._connected.credentials
             shared = {each.address: each for each in self._connected.endpoints}
-        # The connection drops brokers of another history, so the survey opens its own endpoints for them.
+        # The survey opens its own endpoint for any broker that the connection lacks, or has dropped
+        # because the broker has another history.
         own: dict[str, Endpoint] = {}
 
         def endpoint(address: str) -> Endpoint:

@@ -24,8 +24,8 @@ _MAX_MESSAGE_BYTES = 64 << 20
 CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_send_message_length", _MAX_MESSAGE_BYTES),
     ("grpc.max_receive_message_length", _MAX_MESSAGE_BYTES),
-    # The probes are off, because they keep doubling the receive window, which a slow replay then fills with
-    # hundreds of MB. Each call gets a fixed window instead, of the size at which the probes would begin.
+    # gRPC's bandwidth probes are off: they keep doubling the receive window, which a slow replay then fills
+    # with hundreds of MB. Each call gets a fixed window instead, as large as the probes' initial window.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", 4 << 20),
     # Pings detect a broker that has gone silent, such as a frozen process or a network that drops packets.

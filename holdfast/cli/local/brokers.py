@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from holdfast.cli.local.security import LocalSecurity
 
 _PORT_STEP = 10
-#: The distance from a broker's plain port to its port for certificates.
+#: A broker's port for clients with certificates is this far above its plain port.
 _CERTIFICATE_PORT = 3
 #: Matches the content of the file `members`, which a crash can leave empty.
 _MEMBERS = r"(n1=\S+)?"
@@ -156,7 +156,7 @@ class LocalBrokers:
                     # This error is not retriable. If the cause is temporary, the quoted log line says so.
                     raise FailedPreconditionError(f"broker {broker.node_id} ended: {_why(broker)}")
                 if broker in log_starts and not broker.has_logged(" is serving: ", log_starts[broker]):
-                    # Until the broker has its ports, an answer would come from another program.
+                    # The broker is not listening yet, so any answer would come from another program.
                     continue
                 certificate = None if self.security is None else self.security.admin
                 leader = leader_of(self.address_of(broker), 1.0, certificate)

@@ -47,7 +47,7 @@ def start_console(brokers: LocalBrokers, started: Started, timeout: float) -> st
     console = _console_of(brokers)
     with brokers.lock():
         if len(started.started) == len(brokers.brokers):
-            # All brokers are new, so restart the console, which may still use their earlier ports.
+            # All brokers have just started, maybe on other ports, so a running console must be restarted.
             stop([console])
         if console.pid() is None:
             log_start = console.start(arguments)

@@ -92,7 +92,7 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
 
         def fail_and_release() -> None:
             what(record, *arguments)
-            # Release the withdrawn records, which the member still holds if the failure came too late.
+            # If the nack came too late to count, the member still holds the withdrawn records. Release them.
             for other in behind:
                 self._membership.release(other)
 

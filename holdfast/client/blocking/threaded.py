@@ -205,7 +205,7 @@ class ThreadedClient:
             self._lost = self._lost or error
         finally:
             await self.client._close(failed=failed)
-            # Offer the blocked records to the closed client, so that each refusal is logged as a loss.
+            # The closed client refuses each record that is still blocked, so this call logs them as lost.
             self._hand_over()
 
     def finish(self, seconds: float) -> str:

@@ -38,7 +38,7 @@ _ASK_S = 2.0
 #: multiple of the tables' size. This keeps a restore short without filling the backup with copies of tables.
 _TABLES_AFTER = 64 << 20
 _TABLES_SHARE = 4
-#: The broker checks that the backup continues its own log, by the last entries of this many log files.
+#: The broker compares the last entry of this many log files with its own log, to verify that the logs match.
 _MARKS = 16
 
 #: A progress callback, which receives the number of bytes received so far.
@@ -63,9 +63,9 @@ class Taking:
         self._full = full
         self._report = report
         self._received = 0
-        #: The log files that no point refers to yet, in order.
+        #: The log files, in order, that no restore point (``Point``) refers to yet.
         self._added: list[Segment] = []
-        #: The damaged files that no point refers to.
+        #: The damaged files that no restore point refers to.
         self._damaged: list[str] = []
         #: Whether this backup holds the target's lock, which keeps other backups from running meanwhile.
         self._alone = False
@@ -104,7 +104,7 @@ class Taking:
     def _adopt(self, catalog: Catalog) -> None:
         """Find files of log entries that a run has left that did not end."""
         named = {segment.name for segment in catalog.log()}
-        # If only the recent points were read, skip older files, which may belong to the unread points.
+        # If the catalog has only the recent restore points, skip older files: earlier points may own them.
         known = 0 if catalog.whole else catalog.points[0].index
         for name in sorted(catalog.names, key=first_of):
             if name.startswith("log/") and name not in named and first_of(name) > known:
@@ -128,7 +128,8 @@ class Taking:
         after = max((segment.last for segment in segments), default=0)
         lost = [file.first for file in catalog.missing() if isinstance(file, Segment)]
         if catalog.damaged:
-            # The files of a damaged point are unknown, so the first gap after the last tables counts as lost.
+            # A damaged restore point no longer lists its files. So treat the log as lost from its first gap
+            # after the latest copy of the database tables.
             based = [point.index for point in catalog.points if catalog.has_tables(point)]
             lost.append(unbroken_from(segments, based[-1] + 1) + 1 if based else 1)
         if lost:
@@ -174,7 +175,7 @@ class Taking:
                 raise ClosedError("the client has been closed") from None
             except (DeadlineExceededError, CorruptBatchError) as failed:
                 error = failed
-            # If the archive failed, only new objects extend the deadline, not new log entries or tables.
+            # After an archive error, only newly copied archive objects count as progress and extend the time.
             archive_failed = "object" in error.metadata
             if len(catalog.objects) > objects or (self._received > before and not archive_failed):
                 deadline = loop.time() + _PATIENCE_S

@@ -65,7 +65,7 @@ class ClusterCalls(Calls):
         if not isinstance(answer, NoAnswer):
             return True
         if isinstance(answer.error, NoLeaderError):
-            # The caller is no admin, so the broker tried to ask a leader for the caller's grants.
+            # A broker needs a leader here only to look up grants, which means that the caller is no admin.
             raise PermissionDeniedError(
                 "a cluster that is not founded has no grants and no tokens; use the certificate of an "
                 "identity in the brokers' setting auth.admins"
@@ -144,7 +144,7 @@ class ClusterCalls(Calls):
             )
         except UnknownBrokerError:
             if not tries.uncertain:
-                raise  # After an uncertain attempt, this error means that the attempt removed the broker.
+                raise  # Otherwise an earlier attempt, whose answer was lost, has removed the broker.
 
     async def transfer_leadership(self, node_id: str = "", *, timeout: Duration | None = None) -> str:
         """Make another broker the leader, for example before maintenance, and return the new leader's id.

@@ -164,7 +164,7 @@ class GroupCalls(Calls):
             await self._connected.call(Groups.DeleteGroup, request, timeout, tries)
         except UnknownGroupError:
             if not tries.uncertain:
-                raise  # After an uncertain attempt, this error means that the attempt deleted the group.
+                raise  # Otherwise an earlier attempt, whose answer was lost, has deleted the group.
 
     async def lag(
         self,

@@ -24,7 +24,7 @@ from holdfast.v1 import cluster_pb2
 from holdfast.v1 import monitoring_pb2 as pb
 from holdfast.v1.methods import Cluster, Monitoring
 
-#: When an outbox has recovered, the client tells every broker that answers within this time.
+#: The timeout for telling all brokers that an outbox has no waiting rows any more.
 _CLEARING_SECONDS = 2.0
 
 

@@ -159,7 +159,7 @@ class RouteCalls(Calls):
         route = (await self._connected.call(Routes.GetRoute, request, timeout)).route
         ends = {(each.topic, each.partition): each.end_offset for each in route.positions}
         pause = _FIRST_POLL_S
-        # Wait only up to a source's present end, which is lower than before if the topic was created anew.
+        # `min` lowers the target if a source topic was deleted and created again, and now ends earlier.
         while left := sum(
             max(0, min(each.end_offset, ends.get((each.topic, each.partition), 0)) - each.offset)
             for each in route.positions

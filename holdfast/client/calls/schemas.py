@@ -109,7 +109,7 @@ class SchemaCalls(Calls):
                 )
                 break
             except PermissionDeniedError:
-                # A pydantic upgrade may reword the schema, which must not stop a worker without `manage`.
+                # A worker without the `manage` grant must go on if a pydantic upgrade only reworded a schema.
                 if not plan.is_cosmetic or request.warn_only != present.schema.warn_only:
                     raise
                 info.warnings.append("the rules are unchanged, and storing their new text needs `manage`")
@@ -180,7 +180,7 @@ class SchemaCalls(Calls):
             schema = from_schema_info(topic, info).document if info.HasField("schema") else None
         if decode is None and inspect.isroutine(schema):
             decode = schema
-        # A user's decoder also gets deletions here, as it does in replays and handlers.
+        # A user's decoder is also called for tombstones, as it is in replays and handlers.
         decodes_deletions = decode is not None
         if decode is None and isinstance(schema, dict | bool):
             decode = _validating(schema)

@@ -167,7 +167,7 @@ class TopicCalls(Calls):
         limits, unnamed = _changes(_named(locals()))
         await check_topic_level(self._connected, limits, timeout)
         request = topics_pb2.UpdateTopicRequest(name=name, limits=limits, unchanged=unnamed)
-        # Below feature level 4 brokers replace all limits, so the present values are sent along.
+        # Below feature level 4, an update replaces all limits, so the request repeats the unchanged limits.
         present = await self._connected.call(Topics.GetTopic, topics_pb2.GetTopicRequest(name=name), timeout)
         FieldMask(paths=unnamed).MergeMessage(present.limits, request.limits, replace_repeated_field=True)
         updated = to_topic_info(await self._connected.call(Topics.UpdateTopic, request, timeout))
@@ -272,7 +272,7 @@ class TopicCalls(Calls):
             await self._connected.call(Topics.DeleteTopic, request, timeout, tries)
         except UnknownTopicError:
             if not tries.uncertain:
-                raise  # After an uncertain attempt, this error means that the attempt deleted the topic.
+                raise  # Otherwise an earlier attempt, whose answer was lost, has deleted the topic.
         self._forget(name)
 
     async def status(self, *, timeout: Duration | None = None) -> ClusterInfo:

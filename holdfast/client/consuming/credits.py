@@ -53,7 +53,7 @@ class Credits:
             return 0
         room = self.max_in_flight - records.open
         if self.limit is not None:
-            # Buffered records that will never begin, such as those of a broken connection, do not count.
+            # Buffered records count against the limit, except those that will never begin (see `unbegun`).
             room = min(room, self.limit - records.unbegun)
         more = max(0, room - self.granted)
         self.granted += more

@@ -45,7 +45,7 @@ class _Call:
         self._aliases: dict[PartitionId, int] = {}
         self._partition_ids: dict[int, PartitionId] = {}
         self._last_alias = 0
-        #: Maps the number of each Settle that is not durable yet to the offsets that must be committed.
+        #: For each unconfirmed Settle, by number: the committed offsets at which it counts as durable.
         self._waiting: dict[int, dict[PartitionId, int]] = {}
 
     # -- to the broker ------------------------------------------------------------

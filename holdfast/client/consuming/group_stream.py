@@ -29,7 +29,7 @@ logger = logging.getLogger("holdfast.client.group_stream")
 #: After this much silence, the member checks for a new leader.
 _SILENCE_SECONDS = 1.0
 
-#: After its process was paused, an idle member skips the call to its leader at most this many times in a row.
+#: An idle member whose process was paused skips checking its own leader at most this many times in a row.
 _UNCHECKED_ROUNDS = 20
 #: The pause before a member rejoins after an internal error. It is shorter than a lease. The backoff cannot
 #: serve here, because each successful join resets it.
@@ -136,7 +136,7 @@ class GroupStream(Link):
 
     def _plan(self) -> None:
         if (until := self.core.collects_until(self.loop.time())) is not None:
-            # Clear the flag, so that a later nack, which must not wait, schedules its own flush.
+            # Acks can wait for the alarm, but a later nack cannot. Clearing the flag lets it plan a flush.
             self.flush_planned = False
             self._flush_alarm.ring_by(until)
         elif linger := self.core.linger():
@@ -199,7 +199,7 @@ class GroupStream(Link):
                 backoff.reset()
                 self._flush.set()
             elif kind == "delivery" and not self.core.credits.granted:
-                # Let new credits go out before the next read, which would delay them by 5% of a round trip.
+                # The broker has no credits left. Send new credits first: a read would add 5% to a round trip.
                 await asyncio.sleep(0)  # This lets the application run.
                 await asyncio.sleep(0)  # This lets the writing task run.
 

@@ -20,7 +20,7 @@ from holdfast.v1 import bus_pb2
 
 _OFFSET = itemgetter(2)
 
-#: A partition with more late acks (``State.LATE``) than this forgets them, and the records are handled again.
+#: If a partition has more acks in ``State.LATE`` than this, they are dropped and the records handled again.
 MAX_LATE = 200_000
 
 #: These aliases save time, because in Python 3.11 reading a member of an Enum costs as much as a call.
@@ -154,7 +154,7 @@ class InFlightRecords:
             if earlier.state is _BEGUN:
                 self._emit_lost(partition, offset)
             elif earlier.state is _UNCLAIMED:
-                # Keep `since`, so that the outcome of the earlier delivery, which is still running, counts.
+                # The earlier delivery is still being handled. Keeping `since` lets its outcome count.
                 waiting = Hold(_WAITING, waiting.ticket, earlier.since)
         partition.records[offset] = waiting
         self.open += 1
@@ -228,7 +228,8 @@ class InFlightRecords:
         for part in parts:
             new = PartitionState((part.topic, part.partition))
             partition = self.aliases[part.slot] = self.partitions.setdefault(new.id, new)
-            generation = part.seek_generation or part.fence  # A seek changes an owned partition's fence.
+            # Groups with partition owners send no `seek_generation`. There, a seek changes `fence` instead.
+            generation = part.seek_generation or part.fence
             has_moved = partition.seek_generation not in (None, generation)
             partition.alias, partition.fence, partition.seek_generation = part.slot, part.fence, generation
             if has_moved:
@@ -256,9 +257,9 @@ class InFlightRecords:
                 del partition.records[offset]
                 if hold.state is _CLAIMED:
                     self._emit_lost(partition, offset)
-                # Decide whether the ack certainly did not count. An ack that was sent may have counted
-                # despite a denied claim, because the broker also denies the claim of a settled record. The
-                # ack of a plain subscriber counts later, when the record is delivered again.
+                # `is_void` means that the ack certainly did not count. A denied claim does not prove that for
+                # an ack that was sent, because the broker also denies claims of settled records. A plain
+                # subscriber's ack is not void either: it counts when the record is delivered again.
                 is_void = comes_again if offset in granted else self._claims_work and not hold.was_sent
                 if is_void and hold.state is State.DECIDED and hold.verdict is ACK:
                     self._emit(Refused(partition.id, offset, offset, Validity.OVER))

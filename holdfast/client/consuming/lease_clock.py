@@ -10,7 +10,7 @@ PROBE = 1 << 62
 #: Leases are trusted at most this long, because a broker's keepalive check ends the stream of a process that
 #: is frozen for longer.
 MAX_TRUST_SECONDS = 15.0
-#: After a pause or disconnection longer than this, the leases may be lost, because leaders wait only 1.5 s.
+#: By default, a leader keeps a disconnected member's leases for 1.5 s, so a longer absence may lose them.
 AWAY_SECONDS = 1.4
 
 
@@ -61,8 +61,8 @@ class LeaseClock:
             self._was_away, self._present_until_us = True, now + AWAY_SECONDS * 1e6
             if is_probe:
                 if now - self._last_gap_us < MAX_TRUST_SECONDS * 1e6:
-                    # This is the second recent gap, so ignore gaps for a while. Otherwise a program that
-                    # often blocks would never begin a record.
+                    # The member was absent for over `AWAY_SECONDS` twice in a short time. Ignore absences for
+                    # a while, or a program that often blocks its event loop would never begin a record.
                     self._present_until_us = now + MAX_TRUST_SECONDS * 1e6
                 self._last_gap_us = now
 

@@ -121,13 +121,13 @@ class MemberCore:
         self.leases = LeaseClock(wall_us)
         self._checks_leases = checks_leases
         self._acks: list[Record] = []
-        #: Queues an ack without running Python code, which is faster. The property ``records`` applies it.
+        #: This is a bare ``list.append`` for speed. Reading the property ``records`` applies the queued acks.
         self.ack = self._acks.append
         self._records = InFlightRecords(self.decisions.append, in_order=True, claims_work=not hello.plain)
         #: The buffered deliveries, each with its partition and the WAITING and BEGUN states of its records.
         self.queue: deque[tuple[PartitionState, Hold, Hold, Delivered]] = deque()
         self._at = 0  # This many records of the first entry have been taken.
-        #: The claims that the broker's Welcome has granted. The first assignment applies them and sets None.
+        #: The claims that the broker's Welcome has granted. It is None once an assignment has applied them.
         self._kept: list[bus_pb2.Holding] | None = []
         #: The number of waiting records that broken connections have dropped since the last Welcome.
         self._dropped = 0
@@ -402,7 +402,7 @@ class MemberCore:
         if self._letting_go:
             going, self._letting_go = self._letting_go, []
             yield bus_pb2.SubscribeRequest(let_go=bus_pb2.LetGo(slots=going))
-        # Leave also pauses delivery, so a leaving member needs a Pause only while it still sends Settles.
+        # A Leave message also pauses delivery, so Pause is needed only while Settles still delay the Leave.
         stays = self.phase < (Phase.LEAVING if settles else Phase.WAITS_TO_LEAVE)
         for pause in self.credits.pauses(reports_changes=stays, shrinks=self.hello.key_runs):
             yield bus_pb2.SubscribeRequest(pause=pause)
@@ -479,7 +479,8 @@ class MemberCore:
         self.view.committed, self.view.starts = {}, {}
         for start in (self.hello.initial, self.hello.definition.start):
             if start.WhichOneof("position") == "latest":
-                # Start at the time of the join: if the backup lacks the group, "latest" would skip records.
+                # A restore may have removed the group. Creating it again at "latest" would skip the records
+                # published since this member joined, so start at the time of the join.
                 start.time_us = self._joined_us
         self.decisions += events.Assigned(0, {}), Signal.PROGRESS
 
@@ -495,7 +496,7 @@ class MemberCore:
         view.is_ordered_by_key = definition.ordering == bus_pb2.ORDERING_KEY
         records.in_order = definition.ordering == bus_pb2.ORDERING_PARTITION
         once = definition.semantics == bus_pb2.SEMANTICS_AT_MOST_ONCE
-        # A group cannot change its semantics, so this is a new group, and the old records are dropped.
+        # A group's semantics never change. If they differ, the group was recreated, so drop the old records.
         if records.settled_before != once:
             records.settled_before, records.open = once, 0
             self.clear_queue()

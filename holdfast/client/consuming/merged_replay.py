@@ -69,7 +69,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
         return sum(max(each.log_end_offset - each.next_offset, 0) for each in self._progress.values())
 
     def _begin(self, response: ReplayMessage, address: str) -> None:
-        # These parts keep the whole first message alive, but that message is small: it has no batches.
+        # The progress entries keep the whole first message in memory, but it is small: it has no batches.
         self._progress = {(each.topic, each.partition): each for each in response.rest.progress}
         self._total = self._offsets_left()
         if self._gives_bookmarks:
@@ -85,7 +85,7 @@ class MergedReplay(ResumingReplay[bus_pb2.ReplayMergedRequest]):
                 batch.bookmark_after = self._trail.within(
                     self._history_id.hex(), (at.topic, at.topic_id, at.partition)
                 )
-            # Advance before the next batch is decoded. If that one is damaged, the retry skips this batch.
+            # Save the position now, so that a retry after a damaged later batch does not repeat this batch.
             self._move(at, replayed.next_offset)
             if batch is not None:
                 yield batch

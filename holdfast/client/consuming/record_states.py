@@ -85,7 +85,7 @@ class Hold:
 
     state: State
     ticket: Ticket
-    #: The first delivery whose outcome still counts for this record.
+    #: The number of the oldest delivery whose outcome is still accepted for this record.
     since: int
     #: The outcome of a record that is DECIDED.
     verdict: Verdict = ACK

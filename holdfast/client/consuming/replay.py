@@ -92,7 +92,7 @@ class Replay(ResumingReplay[bus_pb2.ReplayRequest]):
         return request
 
     def _name_reached(self, request: bus_pb2.ReplayRequest) -> None:
-        # A bounded replay names its end offsets, so that the broker reports if records before them are lost.
+        # A bounded replay sends its end offsets, so that the broker reports any loss of records below them.
         ends = {} if self._follow else dict(request.end.offsets.offsets)
         for partition, offset in self._next.items():
             reached = ends.get(partition, offset)

@@ -106,7 +106,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._deadline = 0.0
         #: The last error that a broker sent. It explains a timeout better than a failed connection does.
         self._broker_error: HoldfastError | None = None
-        #: The replay notes the cluster's present history, because its bounds may be offsets of that history.
+        #: This count reveals a later restore, after which the replay's start and end offsets may be invalid.
         self._history_changes = connection.history.changes
         #: The history of the last broker that has answered.
         self._history_id = b""
@@ -141,7 +141,8 @@ class ResumingReplay(ABC, Generic[_Request]):
             attempt = _Attempt(endpoint)
             call = nearer = watch = None
             try:
-                # With `follow=True`, skip the throttle, because a silent broker would keep it occupied.
+                # `opening` limits how many replays await their first message. With `follow=True`, a silent
+                # broker could hold a place there forever, so such a replay bypasses the limit.
                 patience = self._deadline - loop.time()
                 async with nullcontext() if self._follow else connection.opening.slot(patience):
                     call = endpoint.replay(await self._prepare(attempt))
@@ -331,7 +332,7 @@ class ResumingReplay(ABC, Generic[_Request]):
             finally:
                 self._idle.cancel()
         else:
-            # Allow only the time that is left, because the wait in the throttle counts towards the timeout.
+            # The wait for `connection.opening` has used part of the timeout, so allow only the rest.
             left = max(self._deadline - asyncio.get_running_loop().time(), _SILENCE_SECONDS)
             try:
                 async with asyncio.timeout(_SILENCE_SECONDS if self._begun else min(left, self._timeout)):

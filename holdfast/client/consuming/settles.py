@@ -18,7 +18,7 @@ from holdfast.v1 import bus_pb2
 MAX_NACKS = 1_000
 #: Brokers keep this many bytes of an error's UTF-8 text.
 MAX_ERROR_BYTES = 200
-#: The maximum of acks and offset runs in one message. Brokers accept 16,384 items of all kinds together.
+#: A Settle holds at most this many acks and offset ranges. Brokers accept 16,384 items of all kinds together.
 MAX_ITEMS = 8_192
 _ALIAS = attrgetter("alias")
 _NACK_KINDS = {

@@ -17,7 +17,7 @@ from holdfast.errors import InvalidArgumentError
 #: The longest pause of a handler in seconds, however often the handler goes on failing.
 MAX_REST = 300.0
 #: The breaker stays open at least this many seconds after it has released a retried record, because brokers
-#: count many releases of one record as a failure.
+#: charge a record with a failure if it is released too often.
 _MIN_DEFERRAL = 5.0
 
 

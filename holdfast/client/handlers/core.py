@@ -51,8 +51,8 @@ from holdfast.common.worker_states import WorkerState, WorkerStatus
 
 #: A cancelled call gets this many seconds to clean up before it is abandoned.
 CANCEL_GRACE = 5.0
-#: At most this many calls, with this much handler time in total, may wait for their commits without a slot.
-#: The limits are low, because a crash repeats all of these calls.
+#: A call may free its slot while it waits for its commit. These limits bound the number of such calls and
+#: their total handler time. The limits are low, because a crash repeats all of these calls.
 _MAX_COMMITTING, _MAX_COMMITTING_SECONDS = 512, 0.02
 #: Abandoned calls may be merely slow, so they count as hung only when they have held all slots for this long.
 HUNG_SECONDS = 10.0
@@ -113,8 +113,8 @@ class RunnerCore:
         #: The job of the last delivered record, if that record is a suspect.
         self._suspect: Job | None = None
         self._threaded = threaded
-        #: The capacity never shrinks, so that the runner has room to take and release records that it has
-        #: already requested.
+        #: The number of records that the runner may hold. It does not shrink with the prefetch, because
+        #: records that were already requested still need room when they arrive.
         self._capacity = options.capacity
         adapts = options.adapts_prefetch and live is None
         self._prefetch = Prefetch(options.capacity, options.at_once) if adapts else None
@@ -242,7 +242,7 @@ class RunnerCore:
             if skip and options.semantics != "exactly_once":
                 self._settle(job, ACK, out)
             elif self._ownership and not self._ownership.accepts(record[:2], out) and self._hooked:
-                # This at-most-once record belongs to a partition that the member has lost meanwhile.
+                # The member has lost this partition meanwhile. Only at-most-once records still arrive then.
                 self._settle(job, RELEASE, out)
             else:
                 self._queues.add(job)
@@ -474,8 +474,8 @@ class RunnerCore:
     def _part(self, ownership: PartitionOwnership, now: float, out: list[Decision]) -> None:
         """Let go of the revoked partitions that are idle or overdue."""
         gone = ownership.part(self._busy_partitions, now, out)
-        # If records are still queued, they came after the revocation, so the member has kept their partition.
-        # Queue them again behind a new call of ``on_assigned``.
+        # A record that is still queued arrived after the revocation, which means that the broker left the
+        # partition with this member after all. Queue it again, to run after a new call of ``on_assigned``.
         for partition_id in () if self._keeps else gone:
             for job in sorted(self._queues.remove_partition(partition_id), key=lambda job: job.record.offset):
                 ownership.accepts(partition_id, out)
@@ -519,7 +519,7 @@ class RunnerCore:
         if self.halves(call, error):
             self._put_back(call, out, in_halves=True)
         elif may_stay and self._flow_control.flows:
-            # Requeue the records locally, because brokers count many releases of a record as a failure.
+            # Requeue the records locally, because brokers charge a record that is released too often.
             self._put_back(call, out, in_halves=False)
         else:
             verdict = self._verdicts.of(call, error, stopping=self._phase is not _RUNNING)

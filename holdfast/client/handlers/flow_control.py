@@ -26,7 +26,7 @@ class FlowControl:
         self._trial: Call | None = None
         #: The number of records that brokers may send: 0, 1, or None for as many as fit.
         self._limit: int | None = None
-        #: Each partition's last handled offset, and the records that first failed since the last ack.
+        #: Each partition's last handled offset, and the failed first attempts since the last ack.
         self._handled: dict[tuple[str, int], int] = {}
         self._newly_failed: deque[tuple[str, int, int]] = deque(maxlen=breaker.failures if breaker else 0)
         self._has_deferred = False

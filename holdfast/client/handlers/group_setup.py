@@ -147,8 +147,8 @@ class GroupSetup:
 
     async def _wait_for(self, connection: Connection, topic: str) -> None:
         options = self._handler.options
-        # If this worker creates the dead-letter topic, that topic is missing only until the source topic
-        # exists. So the warning names the source topic first.
+        # This worker may be the one that creates the dead-letter topic, which it can do only once the source
+        # topic exists. In that case, check the source topic first and warn about it.
         sources = (
             self._wanted.topics[:1] if topic == options.dead_letter and options.create_dead_letter else []
         )
@@ -230,7 +230,7 @@ class GroupSetup:
                 await self._make_dead_letter_topic(options)
             if any([await _is_missing(connection, topic) for topic in new]):
                 continue
-            # Leave out a peer that reads the wrong topic of a repartitioning. The peer's join reports it.
+            # Skip a peer that would make the group read both topics of a repartitioning. Its join says why.
             if not (new and has.ByteSize() and await self._wrong_end(connection, wanted)):
                 ready.append(wanted)
         return combined([*ready, self._wanted])

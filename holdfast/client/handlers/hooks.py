@@ -73,8 +73,8 @@ class Hooks:
         self._let_go = let_go
         #: The latest hook task of each partition.
         self._last: dict[PartitionId, asyncio.Task[None]] = {}
-        #: Maps each new partition to a set that all partitions of the same ``on_assigned`` call share. A
-        #: revoked partition is removed from the set.
+        #: Maps each new partition to the set of all partitions in its ``on_assigned`` call. These partitions
+        #: share one set object, from which a revoked partition is removed.
         self._coming: dict[PartitionId, set[PartitionId]] = {}
         self._assigning: dict[asyncio.Task[None], None] = {}
         #: The partitions whose ``on_assigned`` has succeeded.

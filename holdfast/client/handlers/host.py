@@ -228,7 +228,8 @@ class HandlerHost:
             self._loop.call_soon_threadsafe(self.stop, grace)
             return
         if not self._running:
-            with suppress(RuntimeError):  # Without a running loop, no task is about to call `run`.
+            # A task that calls `run` may exist but not have started, so check again after it has had a turn.
+            with suppress(RuntimeError):
                 asyncio.get_running_loop().call_soon(self._stop_other_task, grace, asyncio.current_task())
         running = sum(runner.busy for runner in self._runners)
         if running and not self._stopped:

@@ -52,7 +52,7 @@ class LoopWatch:
         self._asked = 0.0
         #: The code that was reported as blocking the loop, or an empty string.
         self._blamed = ""
-        #: For each name, the time until which further warnings are suppressed.
+        #: For each piece of code that has blocked the loop, the time until which it gets no further warning.
         self._named: dict[str, float] = {}
 
     def start(self) -> None:
@@ -73,7 +73,7 @@ class LoopWatch:
                 except RuntimeError:
                     return  # The loop is closed.
             else:
-                # Count pauses instead of clock time, so that no handler is blamed if the process was frozen.
+                # Add up the waits instead of reading the clock, so that a frozen process blames no handler.
                 self.blocked_seconds += pause
                 if self.blocked_seconds >= self._limit() and not self._blamed:
                     self._blame()

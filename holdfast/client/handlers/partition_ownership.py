@@ -24,7 +24,7 @@ class PartitionOwnership:
     def __init__(self, queues: JobQueues, *, keeps: bool) -> None:
         self._queues = queues
         self._keeps = keeps
-        #: The fence of each partition in the broker's latest assignment.
+        #: Each partition's *fence* in the latest assignment: the generation since which this member owns it.
         self._fences: Mapping[PartitionId, int] = {}
         #: The fences of the partitions passed to ``on_assigned``, and of the partitions given up since.
         self._owned: dict[PartitionId, int] = {}

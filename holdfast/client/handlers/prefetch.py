@@ -8,8 +8,8 @@ _MAX_RECORDS = 2_000
 _MAX_GROWTH = 4
 #: A worker that has run out of records reviews its prefetch early, after this many calls.
 _FEW_CALLS = 4
-#: After its prefetch shrinks, a worker releases surplus records at most this many times, which covers the
-#: deliveries in flight. It keeps later surplus, because brokers count many releases as a failure.
+#: After its prefetch shrinks, a worker releases surplus records at most this many times: enough for the
+#: deliveries in flight. The limit exists because brokers charge a record that is released too often.
 _GIVE_BACKS = 5
 
 
@@ -57,12 +57,12 @@ class Prefetch:
         return wanted < self.size and self._resize(wanted)
 
     def _wanted(self, calls: int) -> int:
-        # Keep the smallest prefetch while retries arrive, and at the first review, when one may still come.
+        # Stay small at the first review and after a retry: a record may have crashed the previous worker.
         if not self._was_reviewed or (self._has_seen_retry and self._handled < _MAX_RECORDS):
             return self.least
         fitting = self._at_once * int(_AHEAD * calls / max(self._seconds, 1e-9))
         wanted = max(self.least, min(fitting, _MAX_GROWTH * self.size, _MAX_RECORDS))
-        # Shrinking releases records, so shrink only to half the size or less, or to the minimum.
+        # Shrinking releases records, so ignore a small decrease: the size must halve or reach the minimum.
         return self.size if max(self.least, self.size // 2) < wanted < self.size else wanted
 
     def _resize(self, size: int) -> bool:

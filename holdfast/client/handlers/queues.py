@@ -32,7 +32,7 @@ class JobQueues:
         self._busy: dict[QueueId, deque[Job] | None] = {}
         #: The jobs that are first in their queues, and wait only for a slot.
         self._ready: deque[Job] = deque()
-        #: The jobs that are held back until their partition is opened.
+        #: The jobs that are held back until their partition's ``on_assigned`` has finished.
         self._closed: dict[PartitionId, list[Job]] = {}
         self.waiting = self._added = self._hurried = 0
 

@@ -431,7 +431,7 @@ class Runner:
             self._solo.look()
         if self._core.room > 0:
             self._room.set()
-        # Bring the timer forward if a batch that waits to be filled has set it for much later.
+        # Deadlines need a check soon, even if the timer is already set for a batch's distant `max_wait`.
         if (self._timer is None or self._batches) and self._core.watched:
             sweep = self._timers.time() + SWEEP
             if sweep < self._timer_at:
@@ -588,7 +588,7 @@ class Runner:
         try:
             await waiter
         except asyncio.CancelledError:
-            # A cancellation that arrives after its call has ended must not stop the worker task.
+            # The cancellation may be meant for a call that has just ended. This task then keeps running.
             if self._torn_down(me):
                 raise
 

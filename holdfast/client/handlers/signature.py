@@ -167,7 +167,7 @@ def _client_kind(hint: Any, may_be_payload: bool) -> str | None:
     for name, module in _CLIENT_MODULES.items():
         if (getattr(hint, "__module__", ""), getattr(hint, "__qualname__", "")) == (module, name):
             return name
-        # A bare "Client" counts only where no payload fits, because a payload type may have that name too.
+        # A payload class may be named "Client" too, so the bare name counts only if it cannot be the payload.
         if hint == f"holdfast.{name}" or (hint == name and not may_be_payload):
             return name
     return None

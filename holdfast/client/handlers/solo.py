@@ -23,9 +23,9 @@ from holdfast.errors import HoldfastError
 
 logger = logging.getLogger(__name__)
 
-#: A suspect waits this many seconds for the leader's answer. Its first wait for running calls is as long.
+#: The timeout in seconds for the leader's answer about a suspect, and for the first wait for other calls.
 PATIENCE = 10.0
-#: While a suspect waits for slow calls to end, a handler whose calls end within this many seconds resumes.
+#: If some calls still run after a suspect has waited this many seconds, the idle handlers resume meanwhile.
 _QUICK = 1.0
 
 
@@ -145,7 +145,7 @@ class Solo:
                 began = self._timers.time()
                 process.hold(is_held=True)
                 try:
-                    # A running call may wait for a paused handler, or take hours, so the wait is limited.
+                    # Other calls may never end, or take hours. So the wait times out, and doubles each time.
                     patience = PATIENCE if await self._run_alone(patience) else doubled(patience, math.inf)
                 finally:
                     process.hold(is_held=False)

@@ -104,7 +104,7 @@ class Spans:
         record = call.record
         published = [context for each in call.batch if (context := each.record.trace_context()) is not None]
         parent = published[0] if published and len(call.batch) == 1 and not self._links else None
-        # If the publish is the parent, link to the current span. Otherwise link to the publishes.
+        # Link the spans that are not the parent: either the publishers' spans, or else the current span.
         linked = [get_current_span(each) for each in published] if parent is None else [get_current_span()]
         contexts = [span.get_span_context() for span in linked]
         attributes: dict[str, str | int] = {

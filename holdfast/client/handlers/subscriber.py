@@ -160,7 +160,7 @@ class Options:
         for name, value in settings_in(self).items():
             setting = GROUP_SETTINGS[name]
             if setting.fixed:
-                setting.to_wire(value)  # These settings are required, so None is refused too.
+                setting.to_wire(value)  # Unlike `check`, this also refuses None for a required setting.
             elif setting.bounds:
                 setting.check(value)
         if self.settled_before:
@@ -358,7 +358,7 @@ def _note_made(handler: AnyHandler) -> None:
     frame = sys._getframe(2)
     while frame.f_code.co_name != "<module>":
         if frame.f_code.co_flags & inspect.CO_OPTIMIZED or frame.f_back is None:
-            return  # A function created the handler, so the function's caller is responsible for it.
+            return  # The handler was created inside a function, so `include` need not warn about it.
         frame = frame.f_back
     module = frame.f_globals.get("__name__", "")
     if module not in MADE_AT_IMPORT or MADE_AT_IMPORT[module][0] is not frame.f_code:

@@ -76,12 +76,12 @@ class Verdicts:
         if isinstance(error, asyncio.CancelledError) and (call.lost or stopping):
             return RELEASE
         options = call.options(self._options)
-        # If the user's rule has already chosen ACK and that commit failed, skip the rule to avoid a loop.
+        # If `classify=` already chose ACK and the commit of that ack failed, asking it again would loop.
         is_second = any(job.verdict is ACK for job in call.batch)
         verdict = classify(error, options.fatal, None if is_second else options.classify)
         if call.takes_deletion and verdict.error.startswith(PARSER_ERRORS):
-            # Brokers skip a deletion whose error text begins like a parser's error. This handler accepts
-            # deletions, so the prefix makes its failure count.
+            # Brokers skip a tombstone if its error text begins like a parser's error. This handler accepts
+            # tombstones, so its failure is real, and the prefix keeps the brokers from skipping the record.
             return verdict._replace(error=cut(f"on a deletion: {verdict.error}"))
         return verdict
 

@@ -182,8 +182,8 @@ def view_of(nodes: Mapping[str, Node]) -> StatusView:
 def _has_another_history(node: Node, leader: cluster_pb2.ClusterStatus) -> bool:
     status = node.status
     if status is not None and status.history and leader.history:
-        # Equal history ids are no proof, because brokers that start from old snapshots keep the id but write
-        # another log. So a broker that refuses the leader's history counts too.
+        # Equal history ids do not prove equal logs: brokers that start from old snapshots keep the id but
+        # write another log. So a broker also has another history if it refuses the leader's history.
         is_refused = not status.leader_id and leader.node_id in status.other_histories
         return status.history != leader.history or is_refused
     if status is not None and status.joining:

@@ -28,11 +28,11 @@ class Delivery:
 
     def __init__(self, member: Any, issuer: object, number: int, sent_us: int = 0) -> None:
         self._member = member
-        #: The object that has counted the deliveries. The number is valid only for that object.
+        #: The object that numbered this delivery. ``number`` has a meaning only for that object.
         self.issuer = issuer
         self.number = number
         self.sent_us = sent_us
-        #: Further records of a key wait at the broker for this delivery, so a batch should begin at once.
+        #: The broker holds back a key's records until this delivery is settled, so a batch should not wait.
         self.has_backlog = False
         #: This delivery has one record, which may have crashed earlier members.
         self.is_suspect = False

@@ -107,7 +107,7 @@ def _encoder(kind: Any) -> Callable[[Any], bytes]:
     """
     if issubclass(kind, bytes | bytearray | memoryview):
         return bytes
-    if issubclass(kind, str) and not issubclass(kind, Enum):  # Handlers decode an Enum from JSON.
+    if issubclass(kind, str) and not issubclass(kind, Enum):  # An Enum is sent as JSON, as handlers expect.
         return partial(to_key, field="value")
     if kind is NoneType:
         raise _refused("value is None: give b'' for an empty record, or b'null' for the null of JSON")

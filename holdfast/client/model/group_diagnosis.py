@@ -105,7 +105,7 @@ class GroupDiagnosis:
         if self.failing_share or self.bottleneck == "failing" or has_failed:
             return _failures(self) + suspects
         cause = _cause(self, definition)
-        # Name the suspects even before a rate limit, which briefly looks used up after each delivery.
+        # Suspects take precedence over a rate limit, because any delivery briefly seems to use that limit up.
         if suspects and self.bottleneck in ("none", "record", "delivery", "rate limit"):
             return f"{self.suspects_in_words()}, so fewer records run at once"
         if self.bottleneck in ("none", "no members"):

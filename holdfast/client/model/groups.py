@@ -123,7 +123,7 @@ class GroupDefinition:
         GROUP_SETTINGS["tenant_concurrency"].check(self.tenant_concurrency)
         to_definition(self, now_us=0)
         if self.where:
-            to_condition(self.where)  # This logs the warnings once, however often the definition is sent.
+            to_condition(self.where)  # Log the filter's warnings here, and not each time that it is sent.
 
     def reads(self, topic: str) -> bool:
         """Tell whether a group with this definition reads a topic."""

@@ -54,7 +54,8 @@ def changed_fields(sent: Any, read: Any, path: str) -> Iterator[str]:
     elif isinstance(sent, list | tuple) and isinstance(read, list | tuple) and len(sent) == len(read):
         for pair in zip(sent, read, strict=True):
             yield from changed_fields(*pair, f"{path}[]")
-    # The reprs are compared too, because NaN is unequal to itself. Secrets have their own warning.
+    # The reprs are compared too, because NaN is unequal to itself. Secrets have equal reprs, but a changed
+    # secret gets its own warning elsewhere.
     elif sent != read and repr(sent) != repr(read):
         yield path
 
@@ -77,7 +78,7 @@ class IgnoredFields:
                 if (key := (type(decoded), path)) not in self._known:
                     if len(self._known) >= _MAX_PATHS:
                         self._known.clear()
-                    # Change the field and decode again: an alias, a validator or an upgrade may read it.
+                    # An alias, a validator or a decoder may read the field. To find out, alter it and decode.
                     kept, holder[name] = holder[name], [] if holder[name] is True else [[name]]
                     self._known[key] = self._reads_alike(msgspec.json.encode(stored), value, decoded)
                     holder[name] = kept

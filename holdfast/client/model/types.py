@@ -550,7 +550,7 @@ class ClusterInfo:
     configuration_index: int = 0
     #: The median duration of the broker's latest flushes to its disk, or 0 if it is not known.
     flush_seconds: float = 0.0
-    #: The id and peer address of each copy of a broker that this broker has refused in the last 15 s.
+    #: The id and peer address of each process refused in the last 15 s because another broker has its id.
     refused_copies: tuple[tuple[str, str], ...] = ()
 
 

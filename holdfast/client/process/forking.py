@@ -35,7 +35,7 @@ _STOP_SECONDS = 30.0
 _RETRY_SECONDS = 1.0
 #: The fork and the calls that wait for it check their conditions at this interval.
 _POLL_SECONDS = 0.002
-#: gRPC usually stops within this time. A forking worker searches its heap for gRPC's users only afterwards.
+#: gRPC usually stops within this time. Only then does a forking worker search for objects that use gRPC.
 _USUAL_SECONDS = 0.1
 #: A fork waits for a member to rejoin for ``_REJOIN_SECONDS`` if the fork disconnected the member, and for
 #: ``_JOIN_SECONDS`` if the member was already disconnected.
@@ -188,8 +188,8 @@ class Forks:
         closed, search_after = time.monotonic(), _USUAL_SECONDS if self._awaited else 0.0
         while time.monotonic() < deadline:
             polled = poller.is_running()
-            # When the poller has ended, the thread that frees the last call may still hold a gRPC lock, for
-            # which a child would wait forever. One more turn of each event loop releases the lock.
+            # After the poller has ended, the thread that frees the last call may still hold a gRPC lock. A
+            # child would wait for that lock forever, so let each event loop run once more to release it.
             for client in threads.values():
                 client.try_run(asyncio.sleep(0), deadline - time.monotonic())
             waited = time.monotonic() - closed

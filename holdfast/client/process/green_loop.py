@@ -54,7 +54,8 @@ class LoopGreenlet(greenlet):
         return self._resume(super().throw, arguments)
 
     def _resume(self, enter: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
-        # Only gevent's hub resumes a greenlet, so this call returns when the greenlet waits again.
+        # Swap this greenlet's asyncio state in while it runs. Only gevent's hub resumes a greenlet, so
+        # `enter` returns as soon as the greenlet waits again.
         self._swap()
         try:
             return enter(*arguments)
@@ -87,7 +88,7 @@ class _Selector(GeventSelector):
 
     def select(self, timeout: float | None = None) -> Any:
         if timeout == 0:
-            self._ready.set()  # gevent then only yields. Its shortest timer takes a millisecond.
+            self._ready.set()  # This makes gevent only yield, where a timer would take at least 1 ms.
         ready = super().select(timeout)
         if self._process != os.getpid():
             self.close()

@@ -28,7 +28,7 @@ HAS_FORK_HANDLERS = os.environ.get(FORK_SWITCH, "1").lower() not in _OFF
 #: If this environment variable is 0, Holdfast does not patch gRPC.
 PATCH_SWITCH = "HOLDFAST_CLIENT_PATCH_GRPC"
 _PATCHES = os.environ.get(PATCH_SWITCH, "1").lower() not in _OFF
-#: This is the name of the function that gRPC runs on the thread.
+#: gRPC's poller thread is recognised by this name of its target function.
 _POLL = "_poll_wrapper"
 _STACK_BYTES = ctypes.c_size_t(8 << 20)
 

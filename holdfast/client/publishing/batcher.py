@@ -48,7 +48,7 @@ MAX_RECORDS = 4096
 #: ``publish_many`` closes a batch at this size, because a larger batch would hardly be more efficient.
 _WELL_FILLED = 64 << 10
 
-#: The client refuses a record as too large only if it has looked up the topic's limit within this time.
+#: The client trusts a topic's cached size limit for this long. Afterwards, brokers judge oversized records.
 _LIMIT_SECONDS = 1.0
 
 _hash_key = xxhash.xxh64_intdigest
