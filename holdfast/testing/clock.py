@@ -30,7 +30,7 @@ def keep_loop_running() -> None:
     back would make its time jump.
     """
     loop, freezegun = asyncio.get_running_loop(), sys.modules.get("freezegun.api")
-    # Other loops, such as uvloop's, do not read Python's clock.
+    # Only asyncio's own loop needs this. Other loops, such as uvloop's, do not read Python's clock.
     if freezegun and type(loop).time is asyncio.BaseEventLoop.time and "time" not in vars(loop):
         real, offset = freezegun.real_monotonic, loop.time() - freezegun.real_monotonic()
         vars(loop)["time"] = lambda: real() + offset

@@ -58,7 +58,7 @@ def project_test_bus() -> Iterator[SyncTestBus]:
             test.settle = _relaying()(test.settle)  # type: ignore[method-assign]
             test.advance = _relaying()(test.advance)  # type: ignore[method-assign]
         yield test
-        # Errors are ignored here, because a test may leave its transaction broken.
+        # The check ignores database errors, because a test may leave its transaction broken.
         if project.has_tables():
             with suppress(Error):
                 _check_outbox()

@@ -38,8 +38,8 @@ class LocalLink(Link):
         self._stream_here: Session | None = None
         #: The group may have messages for this member.
         self._notified = False
-        #: The value of the broker's ``changes`` at the last refused join. While ``changes`` still equals
-        #: ``_waits_at``, the member does not try to join again.
+        #: ``_refused_at`` is the value of the broker's ``changes`` at the last refused join. The member does
+        #: not try to join again while ``changes`` equals ``_waits_at``.
         self._refused_at = self._waits_at = -1
         self._recovery: asyncio.Task[None] | None = None
 

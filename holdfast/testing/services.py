@@ -31,9 +31,9 @@ from holdfast.testing.channel import LocalChannel
 from holdfast.testing.clock import VirtualClock, VirtualTimer
 from holdfast.v1 import bus_pb2, log_pb2
 
-#: Work that is due within this many virtual seconds runs now, because brokers defer work by less than this.
+#: Brokers defer some work briefly. The clock skips ahead to work that is due within this many seconds.
 MOMENT = 0.005
-#: The interval in real seconds at which the groups of open streams get a turn.
+#: While streams are open, the groups and jobs run at this interval, in real seconds.
 _TURN_S = 0.001
 #: The interval in virtual seconds at which the members of open streams get a heartbeat.
 _HEARTBEAT_S = 1.0
@@ -119,7 +119,7 @@ class LocalEngine:
             peers=(),
             accepting_writes=True,
             pending_proposals=0,
-            # Report when the level rises, or a call that needs a higher level would wait in real time.
+            # Report a scheduled rise, so that a call that needs a higher level does not wait in real time.
             level=LevelStatus(level, LATEST, rises_at_us=self.stamp_us() if level < LATEST else 0),
         )
 
@@ -171,7 +171,7 @@ class LocalNode:
             connect=_no_other_broker,
             delivery=broker.settings,
         )
-        # Chunks are read synchronously, because a test expects all deliveries after it has settled.
+        # Archived chunks are read synchronously, because a test expects all deliveries when `settle` returns.
         broker.store.chunks = lru_cache(maxsize=64)(broker.read_chunk)
         node.groups = _LocalGroups(broker, engine.bridge, topology)
         # A delayed or refused publish waits in real time, so the backlog must be refreshed in real time too.

@@ -16,8 +16,8 @@ _ONE_A_LINE = (
     "NDJSON has one value a line: jq -c '.[]' FILE converts an array, and jq -c . converts multi-line objects"
 )
 _ARRAY_OF_OBJECTS = re.compile(rb"\[\s*\{")
-#: Python's `json` writes Infinity, NaN and unpaired surrogates, which msgspec refuses. They are replaced for
-#: the syntax check.
+#: Python's `json` writes Infinity, NaN and unpaired surrogates, which msgspec refuses. The syntax check
+#: replaces each of them with valid JSON of the same length.
 _LENIENT = {
     b"-Infinity": b"[       ]",
     b"Infinity": b"[      ]",

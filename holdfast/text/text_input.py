@@ -107,7 +107,7 @@ def _decoded(
                     raise InvalidArgumentError(f"{name}: this is {hint}")
             encoding = encoding or _unmarked_utf16(head)
     codec = codecs.lookup(encoding or "utf-8").name
-    # A long text without any "\n" has the line ends of the classic Mac OS, which are "\r".
+    # If the text's beginning has "\r" but no "\n", its lines end in "\r", as on the classic Mac OS.
     returns = b"\n" not in head and b"\r" in head[:-1]
     if codec == "utf-8" and not returns:
         return iter(content)

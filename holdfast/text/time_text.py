@@ -15,7 +15,7 @@ _SINCE_1970 = {
     "us": ("microseconds", Decimal(1)),
     "ns": ("nanoseconds", Decimal("0.001")),
 }
-#: Maps the number of digits before the point to a Unix time's unit. This holds from 2001 to 2286.
+#: The number of digits before the decimal point tells a Unix time's unit, for dates from 2001 to 2286.
 _BY_DIGITS = {10: "s", 13: "ms", 16: "us"}
 _NUMBER = re.compile(r"[+-]?\d+([.,]\d+)?", re.ASCII)
 

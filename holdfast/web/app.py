@@ -26,7 +26,7 @@ class _Console(FastAPI):
         return self.openapi_schema
 
     def build_middleware_stack(self) -> ASGIApp:
-        # The guards wrap Starlette's handler of unexpected errors, so that its responses get the headers too.
+        # Starlette's handler of unexpected errors is wrapped too, so that its responses get security headers.
         settings = self.state.settings
         inner = BoundedBodies(super().build_middleware_stack(), settings)
         return PathPrefix(SecurityHeaders(SameOrigin(HeadAsGet(inner), settings)), settings.path_prefix)
@@ -54,7 +54,7 @@ def create_app(settings: Settings, connect: Connect | None = None) -> FastAPI:
         lifespan=lifespan,
         docs_url=None,
         redoc_url=None,
-        # There are no redirects, because curl reports one as success, although nothing was published.
+        # Do not redirect, because curl reports a redirect as success, although nothing was published.
         redirect_slashes=False,
         generate_unique_id_function=lambda route: route.name,
     )

@@ -89,7 +89,7 @@ class Clients:
         self._entries[token] = entry
         entry.users += 1
         try:
-            # The shield keeps a cancelled request from cancelling a client that others wait for.
+            # The shield keeps a cancelled request from cancelling the opening, which other requests await.
             connected = await asyncio.shield(entry.opening)
             now = asyncio.get_running_loop().time()
             if token is not None and now - entry.accepted_at > RECHECK_SECONDS:

@@ -47,7 +47,7 @@ _STATUS_OF_REASON = {
     "DUPLICATE_KEYS": 422,
     "STORAGE_FULL": 507,
 }
-#: These words replace the regular expressions that pydantic would quote.
+#: If one of these fields does not match its regex, the error gives this advice instead of the regex.
 _FORMS = {
     "header": "write NAME=VALUE",
     "topic": "a name has 1 to 249 letters, digits, '.', '_' or '-'",

@@ -10,10 +10,10 @@ from fastapi import Request
 from holdfast.errors import InvalidArgumentError
 from holdfast.web.refusals import check_limit
 
-#: A form is limited to twice a record's default size, because showing it again takes many times its size.
+#: This is only twice the default limit of a record, because rendering a submitted form takes much memory.
 MAX_FORM_BYTES = 2 << 20
 _MAX_FIELDS = 100
-#: Unquoting takes many times the memory of its input, so it works on pieces, cut between escapes.
+#: Unquoting takes many times its input's memory, so the input is cut into pieces that split no %XX escape.
 _PIECE = re.compile(rb".{1,65536}[^%]{0,2}", re.DOTALL)
 
 

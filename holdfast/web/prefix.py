@@ -66,7 +66,7 @@ class PathPrefix:
         try:
             prefix = self._configured or parse_prefix(forwarded, "X-Forwarded-Prefix")
         except InvalidArgumentError as error:
-            # Serve the request without a prefix, because the API has no links and works below any prefix.
+            # Ignore the invalid header instead of failing, because the API works without knowing its prefix.
             if self._log_limit.allows(time.monotonic()):
                 logger.warning("ignored a header: %s", error)
             prefix = ""

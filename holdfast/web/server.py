@@ -14,10 +14,10 @@ from fastapi import FastAPI
 from holdfast.errors import ConfigurationError, PortInUseError
 from holdfast.web.certificate import RenewedCertificate
 
-#: The limit of connections in addition to the open streams. Beyond it, uvicorn answers 503 and logs that.
+#: uvicorn allows this many connections on top of ``max_streams``. Beyond that, it answers 503 and logs it.
 _MAX_CONNECTIONS = 2048
 _SHUTDOWN_SECONDS = 10
-#: This exceeds the 60 s for which load balancers keep an idle connection. A shorter time causes 502 errors.
+#: Load balancers reuse a connection that was idle for up to 60 s. Closing it sooner would cause 502 errors.
 _IDLE_SECONDS = 75
 #: uvicorn calls ``on_tick`` this many times per second.
 _TICKS_PER_SECOND = 10

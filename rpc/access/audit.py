@@ -31,8 +31,8 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: An audit record has at most this size, which is well below the log's limit. A change of grants whose
-#: details do not fit is refused. Any other change is audited without such details.
+#: An audit record has at most this size, which is well below the log's limit. If the record would be larger,
+#: a change of grants is refused, and any other change is audited without its details.
 _MAX_BYTES = 32 << 10
 _NOTE_S = 5.0
 #: This many log entries are searched for the last timestamp.

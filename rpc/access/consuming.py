@@ -72,8 +72,8 @@ def to_consume(
     row = groups.read(reader, group)
     about = None if row is None else stored(row)
     if about is not None and about.HasField("definition") and not about.implicit:
-        # Check stored definitions too, because earlier releases let a group send dead letters to the audit
-        # topic if `auth.required` was off.
+        # Require a grant that nobody has, so that such a group is refused. Earlier releases let a group store
+        # the audit topic as its dead-letter topic if `auth.required` was off.
         if about.definition.dead_letter_topic == WRITE_TRAIL.name:
             needs.append(WRITE_TRAIL)
         return needs + _to_read(about.definition)

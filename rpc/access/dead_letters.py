@@ -97,7 +97,7 @@ class LetterAccess:
         return self._policy.refuse(need)
 
     def _to_read(self, letter: Letter) -> Need:
-        # This grant is enough, because it would let the caller read the letters by a replay anyway.
+        # The consume grant on the dead-letter topic is enough, because it allows a replay of all letters.
         whole = Need("consume", "topic", self._topic)
         if self._policy.may(whole):
             return whole

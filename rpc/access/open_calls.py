@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 #: Open calls are checked for expired or revoked tokens and certificates at this interval.
 _LOOK_S = 0.5
-#: Every this many checks, one check also compares members' grants with their groups' current definitions.
+#: One check in this many also compares each member's grants with its group's current definition.
 _GROUPS = 10
 
 

@@ -162,8 +162,8 @@ class Issuer:
             self._absent.add(kid)
         if kid in self._absent:
             raise UnauthenticatedError(f"the token is signed with a key that {issuer} does not publish")
-        # An issuer may use a new key at once, so the key may be newer than the last fetch. The caller should
-        # retry.
+        # The issuer may have begun to use this key after the last fetch. So raise an error that the caller
+        # can retry.
         raise UnavailableError(
             f"the token is signed with a key that {issuer} did not publish a moment ago; this broker asks "
             f"it again within {_PAUSE_S:g} s"

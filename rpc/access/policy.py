@@ -135,8 +135,8 @@ class Policy:
 
     def may(self, need: Need) -> bool:
         """Tell whether the caller may do something, by what this node knows now."""
-        # A need without an action asks whether a resource appears in a list. ``auth.trial`` hides nothing
-        # from lists, so only ``refuses`` counts for such a need.
+        # A need without an action asks whether the caller may see a resource in a list. ``auth.trial`` must
+        # not hide resources, so such a need is checked only if ``refuses`` is set.
         if not (self.refuses if need.action is None else self.required):
             return need != WRITE_TRAIL
         return self.allows(CALLER.get().identity, need)

@@ -17,10 +17,10 @@ class Free(Enum):
     #: Anyone may call the method. Load balancers need the health check, and clients need the status to find
     #: the leader.
     EVERYBODY = "everybody"
-    #: The caller must be authenticated, or have at least one grant.
+    #: The caller must be authenticated, unless anonymous callers have at least one grant.
     KNOWN = "known"
-    #: The service checks the permission itself once it knows the names. This serves hot paths, and checks
-    #: that read the state.
+    #: The service checks the permission itself, once it knows which resources the call uses. This is for hot
+    #: paths, and for checks that read the stored state.
     SERVICE = "service"
 
 

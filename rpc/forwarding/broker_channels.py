@@ -84,9 +84,9 @@ class SecureChannels:
         files = self._certificates.current()
         options: tuple[tuple[str, int | str], ...] = _OPTIONS
         name = self._name_of(address)
-        # Have TLS check the peer's broker name only if this broker's own certificate has its name as a DNS
-        # name. Some authorities put it only in the common name, which TLS clients ignore. In that case gRPC
-        # checks the host's name instead.
+        # TLS can check a broker name only if the certificate lists it as a DNS name, but some authorities put
+        # it only in the common name. Assume that the peer's certificate is like this broker's own. If that
+        # lacks the DNS name, gRPC checks the host name instead.
         if name is not None and self._certificates.name in dns_names(files.cert):
             options = (*options, ("grpc.ssl_target_name_override", name))
         elif via:

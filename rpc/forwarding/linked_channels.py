@@ -15,7 +15,7 @@ from holdfast.rpc.forwarding.broker_channels import SecureChannels, insecure_cha
 from holdfast.rpc.node.topology import Topology
 from holdfast.v1 import cluster_pb2
 
-#: A broker has this many seconds to answer at the address of its link. After that, its name is used.
+#: A broker has this many seconds to answer at its link's IP address. After that, its host name is dialled.
 _ANSWER_S = 0.5
 
 

@@ -42,7 +42,7 @@ class FeatureLevel:
         self._damaged = damaged
         #: The loop time at which the wait ends. The first caller sets it, so a retry does not restart it.
         self._end: float | None = None
-        #: The wait has failed, which means that an upgrade is under way and may take days.
+        #: If true, waiting for the level was in vain, so an upgrade is under way, which may take days.
         self._upgrades = False
 
     @property
@@ -85,8 +85,8 @@ class FeatureLevel:
         while self.present < level and not self._upgrades:
             if self._end is None:
                 self._end = loop.time() + _RISES_S
-            # Stop waiting if the rise is scheduled for later, or the time is up. Until then, a broker that
-            # holds the level back may just be starting.
+            # Keep waiting while the broker that holds the level back may just be starting. Assume an upgrade
+            # once the time is up, or if the level is scheduled to rise later.
             self._upgrades = self._status().rises_at_us > 0 or loop.time() >= self._end
             if not self._upgrades:
                 await asyncio.sleep(_LOOK_S)

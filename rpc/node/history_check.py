@@ -119,7 +119,8 @@ class HistoryCheck(Handler):
                     check_history(str(value), progress.history)
                 except (HistoryChangedError, UnavailableError) as error:
                     await abort(context, error)
-        # A leader's short calls need no tracking, because they end before the leader could become a standby.
+        # Track the call, so that a new history can end it. A leader's short calls are exempt, because they
+        # end before the leader could become a standby.
         if lasts or progress.role is not Role.LEADER:
             task = asyncio.current_task()
             assert task is not None

@@ -41,7 +41,7 @@ class TopicCache:
         progress = self._bridge.progress
         if progress.topics_index != self._seen:
             self._rows.clear()
-            # Until the change is visible, reads return the old rows, which must not stay cached.
+            # Until the change is visible, reads return old rows, so -1 makes each call clear the cache.
             self._seen = progress.topics_index if progress.visible_index >= progress.topics_index else -1
         row = self._rows.get(name)
         if row is None and name and len(name) <= MAX_NAME and name.isascii():

@@ -26,7 +26,7 @@ class Topology:
         if settings.peer_advertise:
             self._peer[self.node_id] = settings.peer_advertise
         self._settings = settings
-        #: If true, this broker waits to be added. With ``join_only``, its data directory can also set this.
+        #: If true, this broker waits to be added to a cluster. ``founding.must_wait`` can also turn this on.
         self.joins = settings.join and not settings.members
         self._newest: Callable[[], Configuration] | None = None
 

@@ -11,7 +11,7 @@ from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import topics_pb2
 
-#: A survey reads at most this many partitions, because it holds up the broker.
+#: ``limiting_backlogs`` reads at most this many partitions, because it blocks the broker while it reads.
 _MAX_PARTITIONS = 4_000
 
 

@@ -29,7 +29,7 @@ _LEAP_US = 1_000_000
 _RATE_OVER_S = 1.0
 _RATE_OVER_RECORDS = 10
 _RATE_LONGEST_S = 20.0
-#: A measured rate stays valid for this long, and ``_RATE_ERROR`` is its tolerance.
+#: A measured rate stays valid for this long. A wait estimated from it is raised by the share ``_RATE_ERROR``.
 _RATE_KNOWN_S = 60.0
 _RATE_ERROR = 0.25
 

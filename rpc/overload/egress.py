@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 logger = logging.getLogger("holdfast.rpc.egress")
 
-#: A message may always have this many bytes, however little room is left.
+#: ``allowance`` never limits a message to fewer bytes than this, however few bytes are free.
 _LEAST = 64 << 10
 _LOOK_S = 1.0
 

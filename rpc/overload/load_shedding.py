@@ -29,14 +29,14 @@ from holdfast.rpc.node.events import PublishShed
 SHARES = {Priority.CRITICAL: 1.0, Priority.NORMAL: 0.8, Priority.BULK: 0.4}
 #: Critical publishes keep this share even while large requests of other priorities exceed their own shares.
 _KEPT = SHARES[Priority.CRITICAL] - SHARES[Priority.NORMAL]
-#: The room never shrinks below this share of the configured limits, which is 128 calls and 1.5 MiB by
-#: default. With less room, each log entry would hold few operations, and a slow broker would get even slower.
+#: The room never shrinks below this share of the configured limits (by default, 128 calls and 1.5 MiB
+#: remain). With less room, each log entry would hold few operations, and a slow broker would get even slower.
 LEAST_ROOM = 1 / 32
-#: Only this share of the bytes may be used until the log's speed is measured. A burst of the full limit would
-#: delay all later records, including critical ones.
+#: Until the log's speed is measured, only this share of ``max_bytes`` may be in flight. A burst of all
+#: ``max_bytes`` would delay all later records, including critical ones.
 UNPROVEN_ROOM = 1 / 4
-#: A queue that has not been empty for this many seconds is a standing queue, which is a sign of overload. In
-#: any other queue, a request may wait this long.
+#: A queue that has not been empty for this many seconds is a standing queue, which is a sign of overload.
+#: This is also the longest time that a request waits for room before an early refusal.
 STANDING_QUEUE_S = 0.1
 
 _SAMPLE_S = 0.02
@@ -46,8 +46,8 @@ _MOST_CUT = 0.5
 _GROWTH = 1.1
 _CAREFUL_GROWTH = 1.01
 _RECOVERY = 2.0
-#: While the room is reduced, the shedder aims at this share of the wait that counts as overload. If it aimed
-#: at that whole wait, admitted requests would take several times as long as usual.
+#: While the room is reduced, the threshold for overload is only this share of ``max_wait_s``. With the full
+#: threshold, admitted requests would take several times as long as usual.
 _RELIEF = 0.7
 #: The log's highest measured speed decays by this factor at each adjustment.
 _FORGOTTEN = 0.9
@@ -251,8 +251,8 @@ class LoadShedder:
         self._lacked = True
         if refuse:
             stands = now - line.since > STANDING_QUEUE_S
-            # While the room is reduced, use the short wait of a standing queue too. Critical records are
-            # exempt, because reduced room alone must not get them refused.
+            # Requests in a standing queue time out sooner. Treat the queue as standing while the room is
+            # reduced too, except for critical records, which reduced room alone must not cause to be refused.
             stands = stands or (self.room < 1.0 and priority is not Priority.CRITICAL)
             # Wait at least as long as requests have waited lately. Room is freed only once per write of the
             # log, so a request that gives up sooner would never get any.
@@ -417,7 +417,7 @@ class LoadShedder:
         if queue.entries > seen.entries:
             waited += (queue.waited_s - seen.waited_s) / (queue.entries - seen.entries)
         self._waited_s = waited
-        # Allow for one flush, because an operation always waits for the previous write.
+        # Add one flush to the threshold, because an operation always waits for the previous write.
         bound = self._max_wait_s * (_RELIEF if self.room < 1.0 else 1.0) + queue.flush_s
         used = self._used / _SAMPLES
         # Let the speed decay slowly, because a moment without answers does not mean that the log has slowed.

@@ -26,10 +26,10 @@ from holdfast.v1 import quotas_pb2
 
 logger = logging.getLogger("holdfast.rpc.quotas")
 
-#: A caller may burst by this many seconds' worth of its quota. Beyond ``_FREE_S``, it is asked to pause.
+#: A caller may use ``BURST_S`` seconds' worth of its quota at once. Past ``_FREE_S``, it is asked to pause.
 BURST_S = 1.0
 _FREE_S = 0.5
-#: One publish is charged at most this many seconds of a quota.
+#: However large a publish is, it uses up at most this many seconds' worth of a quota.
 LONGEST_S = 30.0
 #: Once there are this many buckets, the unused buckets are dropped.
 _MOST_BUCKETS = 10_000

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from holdfast.codec.wire_format import read_varint, varint
 from holdfast.v1 import peer_pb2
 
-#: Protobuf parses frames below this size faster, despite its copies.
+#: Frames below this size are left to protobuf, which parses them faster than this module, though it copies.
 OPEN_BYTES = 16 << 10
 
 #: A command below this size is joined with its neighbouring bytes, because sending it as a separate part

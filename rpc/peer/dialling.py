@@ -19,7 +19,7 @@ _MAX_SECONDS = 0.5
 _WAIT_SECONDS = 1.0
 #: The next dial waits this long after a refused handshake.
 _REFUSED_SECONDS = 5.0
-#: The next dial waits only this long if the refusal will end as soon as a former process has exited.
+#: The next dial waits only this long if the peer still knows an earlier process with this broker's name.
 _IN_USE_SECONDS = 1.0
 
 

@@ -18,7 +18,7 @@ from holdfast.rpc.peer.tls import FIRST_BYTE, RECORD_BYTES, BrokerTls, TlsStream
 
 #: After a step of a TLS handshake, the next step waits this many times as long as that step took.
 _REST = 4.0
-#: The wait is capped at this time, because a step that takes very long has only been waiting for a processor.
+#: The wait is capped, because a step that took very long has spent that time waiting for a processor.
 _MAX_REST_SECONDS = 0.05
 
 

@@ -548,7 +548,7 @@ class TcpTransport:
         if not self._tls.only:
             peer.plain_at, peer.dial_at = link.address, now
         elif peer.hang_ups > 1:
-            # Blame TLS only from the second hang-up on, because one may only mean that the peer has stopped.
+            # Report missing TLS only from the second hang-up on, because a peer also hangs up when it stops.
             self._note_refusal(
                 node_id,
                 link.host,

@@ -268,8 +268,8 @@ class Broker:
             await self._services.close(_DRAIN_S if self.failed is None else 0.0)
         if self._bridge is not None:
             self._bridge.close()
-        # Stop the engine, which hands over leadership, without waiting for the last streams to end, because
-        # publishes are already waiting for the next leader.
+        # Stop the engine now, while the last streams are still ending. Stopping it hands over the leadership,
+        # and publishes are already waiting for the next leader.
         stopping = None if self._thread is None else asyncio.create_task(self._thread.stop(_ENGINE_S))
         if self._server is not None:
             await self._server.stop(_STREAMS_S)
@@ -286,7 +286,7 @@ class Broker:
         if self._transport is not None:
             self._transport.close()
         if self._store is not None:
-            # Closing blocks until the threads that delete replaced environments have ended.
+            # Close in a thread, because closing waits until replaced LMDB environments have been deleted.
             await asyncio.to_thread(self._store.close)
 
     # -- parts -----------------------------------------------------------------
@@ -307,7 +307,7 @@ class Broker:
             cluster_id=settings.cluster_id,
             node_id=settings.node_id,
             quota_bytes=settings.quota_bytes,
-            # The map exceeds the quota, because it also holds the free pages between the used ones.
+            # LMDB's memory map must exceed the quota, because it also covers the free pages in the file.
             map_size=max(DEFAULT_MAP_SIZE, 2 * settings.quota_bytes),
         )
         await asyncio.to_thread(check_start, settings, store)

@@ -22,8 +22,8 @@ def must_wait(settings: Settings, store: Store) -> bool:
     with store.read() as reader:
         if journal.is_blank(reader):
             return settings.join_only
-        # Check for log entries instead of a known term. An empty broker learns a term from any peer, even
-        # from a site that has replaced this broker's site, so a term does not prove membership.
+        # Only log entries show that the broker has joined. A stored term does not, because an empty broker
+        # learns a term from any peer, even from a site that has replaced this broker's site.
         has_entries = journal.read_meta(reader).last_index > journal.FIRST_BASE_INDEX
         if settings.join_only and not has_entries and membership.read(reader) is not Membership.JOINED:
             return True

@@ -49,7 +49,7 @@ class _JournalHandler(logging.StreamHandler[TextIO]):
 def _goes_to_journal() -> bool:
     if not sys.stderr:
         return False
-    # Compare the variable with the actual stream, because a process with redirected output inherits it too.
+    # Check that JOURNAL_STREAM names this stderr, because a process with redirected output inherits it too.
     stream = os.fstat(2)
     return os.environ.get("JOURNAL_STREAM") == f"{stream.st_dev}:{stream.st_ino}"
 

@@ -48,8 +48,8 @@ class WatchedThread:
             self.ping(self._answer)
         else:
             # A late check means that the whole process was paused, so one check adds at most one interval.
-            # Time spent waiting for a processor is subtracted. That can exceed the elapsed time, because the
-            # kernel reports such a wait only when it ends.
+            # The thread's wait for a processor does not count as silence. The kernel reports that wait only
+            # when it ends, so it can exceed `elapsed_s` and reduce the total.
             self.silent_s = max(0.0, self.silent_s + min(INTERVAL_S, elapsed_s - (self._starved_s - before)))
 
     def stack(self) -> str:

@@ -43,7 +43,7 @@ _RETRY_S = 1.0
 #: might have data.
 _CLIENT_RETRY_MS = 200
 _UNAVAILABLE = "the archive is unavailable; `holdfast archive status` or the broker's log gives the cause"
-#: A prefetched chunk that nobody has read for this long no longer holds up other prefetches.
+#: A prefetched chunk that stays unread for this long no longer counts towards the limit on unread bytes.
 _UNREAD_S = 5.0
 #: Chunks that were not used between two sweeps are dropped, which also removes erased records from memory.
 SWEEP_S = 30.0
@@ -156,8 +156,8 @@ class ChunkCache:
                 chunk = miss.chunk
             finally:
                 self._held = {}
-            # Hold a chunk that was missed twice until the read ends, so that the read finishes however small
-            # the cache is.
+            # A chunk that was missed twice has been evicted during this read. Keep such chunks until the read
+            # ends, so that it finishes however small the cache is.
             held = {each: rows for each, rows in held.items() if misses[each] > 1}
             misses[chunk] = misses.get(chunk, 0) + 1
             if chunk in self._failures:

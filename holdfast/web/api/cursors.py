@@ -17,7 +17,7 @@ from holdfast.web.api.bodies import with_plus
 from holdfast.web.offsets import format_offsets, parse_offsets
 
 _CURSOR = re.compile(r"([^@]+)(?:@([0-9a-f]{8})(?:~([^~]*)(?:~([0-9a-f]{8})~([^~]+))?)?)?")
-#: The last id of an event stream has this word in place of the end position.
+#: In the last event of an event stream, the cursor has this word in place of the end position.
 FINISHED = "finished"
 #: At most this many partitions are searched for a time at once.
 _CONCURRENT_SEARCHES = 16

@@ -16,11 +16,11 @@ from holdfast.web.refusals import check_limit
 
 MAX_RECORDS = 100_000
 MAX_HEADERS = 1_000_000
-#: A large body is allowed one header for this many bytes, so the limit grows with `--max-body`.
+#: A large body may exceed ``MAX_HEADERS``, up to one header for every this many bytes of the body.
 _BYTES_PER_HEADER = 12
 #: This is far above the 64 headers of a record that brokers accept by default.
 MAX_HEADERS_OF_RECORD = 10_000
-#: The largest valid request to settle records has about half as many strings.
+#: This limit is about twice the number of JSON strings in the largest valid request to settle records.
 MAX_STRINGS = 200_000
 
 

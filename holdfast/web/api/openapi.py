@@ -75,7 +75,7 @@ def describe(
     responses[429]["headers"] = _RETRY_AFTER
     extra = {} if takes is None else {"requestBody": {"required": not optional, "content": _content(takes)}}
     described = {str(status): each for status, each in responses.items()}
-    # Declare 422, or FastAPI would document its own 422, although the console answers such errors with 400.
+    # The console answers invalid requests with 400. This empty 422 keeps FastAPI from documenting its own.
     return {"responses": {422: {}}, "openapi_extra": extra | {"responses": described}}
 
 

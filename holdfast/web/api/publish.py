@@ -207,7 +207,7 @@ async def _publish_body(
     try:
         return await store("content-type")
     except RecordTooLargeError:
-        # Store the record without its content type, as release 0.4 did, in case it then fits.
+        # The record may fit without its content type, so retry without that header, as in release 0.4.
         answer = await store()
         answer.headers["Holdfast-Ignored"] = "Content-Type"
         return answer
@@ -246,11 +246,11 @@ async def _prepare_events(
         info = await bus.topic(topic)
         has_window, is_compacted = bool(info.idempotency_ttl_ms), bool(info.compact_after_ms)
     except (UnknownTopicError, PermissionDeniedError):
-        # Leave the error to the publish, which may create the topic or name the missing grant.
+        # Ignore the error. The publish that follows may create the topic, or will name the missing grant.
         has_window = is_compacted = False
     for event in events:
         if query.delay is not None or query.at is not None:
-            # A delayed record is stamped with its due time, and the event's own time stays in its headers.
+            # A delayed record gets its due time as its timestamp. The CloudEvent's time stays in the headers.
             event.timestamp = None
         elif has_window and not has_idempotency_key:
             event.idempotency_key = cloud_events.identity_of(event)

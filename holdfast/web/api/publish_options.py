@@ -20,7 +20,7 @@ from holdfast.web.api.records import Header, NewRecord
 from holdfast.web.api.times import read_due, read_timestamp
 from holdfast.web.refusals import check_limit
 
-#: The key and the headers of a request are copied into each record. This bounds all copies together.
+#: A request's key and headers are copied into each of its records. This limits the total size of the copies.
 MAX_COPIED_BYTES = 64 << 20
 #: Brokers accept 64 headers in a record by default.
 MAX_COPIED_HEADERS = 64 * counting.MAX_RECORDS

@@ -214,7 +214,7 @@ async def _read_page(reader: _Reader, limit: int) -> dict[str, Any]:
             # Yield, or buffered batches would keep other requests waiting.
             await asyncio.sleep(0)
     if not more:
-        # The end is dropped, so that a caller that continues after the last page gets new records.
+        # This is the last page. Clear the cursor's end, so that a caller that continues gets newer records.
         reader.cursor.end = ""
     missed = {"missed": reader.cursor.missed} if reader.cursor.missed else {}
     return {"records": records, "next": str(reader.cursor), "more": more, **reader.take_failures(), **missed}

@@ -14,7 +14,8 @@ from holdfast.web.api.json_limits import MAX_HEADERS
 from holdfast.web.api.records import NewRecord
 from holdfast.web.refusals import check_limit
 
-#: At most this many records and headers of a request are in flight together, under one timeout.
+#: A large request is published in parts, one after the other, each with its own timeout. A part is full when
+#: its number of records plus its number of headers reaches this limit.
 MAX_IN_FLIGHT = 20_000
 
 
@@ -137,7 +138,7 @@ async def _publish_some(bus: Client, topic: str, unsent: Iterator[tuple[NewRecor
             if in_flight >= MAX_IN_FLIGHT:
                 break
     finally:
-        # The response must not leave while records of a failed request are still in flight.
+        # Even after an error, wait for all publishes, so that none is in flight when the response is sent.
         await asyncio.gather(*futures, return_exceptions=True)
     return [future.result() for future in futures]
 

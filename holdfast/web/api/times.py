@@ -16,7 +16,7 @@ from holdfast.text.time_text import moment, parse_time
 from holdfast.web.api.bodies import Time
 
 DurationText = Annotated[str, msgspec.Meta(description="A duration like 15m, within the same bounds.")]
-#: This is text in a body, and a datetime once it is read. msgspec allows no union of the two.
+#: Such a field holds text until it is parsed into a datetime. It is `Any`, as msgspec refuses that union.
 TimeText = Annotated[
     Any,
     msgspec.Meta(

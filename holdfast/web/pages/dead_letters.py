@@ -30,8 +30,8 @@ from holdfast.web.visitors import Bus
 
 router = APIRouter(prefix="/dead-letters")
 
-#: The page groups at most this many dead letters. An action still covers all matching dead letters, and its
-#: dry run counts them all.
+#: The page's summary by error covers at most this many dead letters. An action still applies to all matching
+#: dead letters, and its dry run counts them all.
 MAX_GROUPED = 2_000
 _MAX_CAUSES = 20
 #: The rate that the form proposes, in records per second.

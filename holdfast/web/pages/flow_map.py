@@ -13,7 +13,7 @@ from holdfast.web.pages.wording import link
 
 BOX_WIDTH, BOX_HEIGHT = 184, 48
 _COLUMN, _ROW, _TURN = 228, 62, 36
-#: A longer chain wraps like a line of text, so that the picture fits the window.
+#: A chain with more boxes than this wraps like a line of text, so that the picture fits the window.
 _COLUMNS = 5
 _MAX_GROUPS_PER_TOPIC = 6
 _MAX_ROUTES = 40
@@ -105,7 +105,7 @@ def _lay_out(boxes: list[Box]) -> FlowMap:
     for box in order:
         for target in box.targets:
             target.depth = max(target.depth, box.depth + 1)
-        # The first column is kept for the topics at which a chain begins.
+        # A long chain wraps to the second column, because the first is for the topics that begin a chain.
         box.x = _COLUMN * (box.depth and 1 + (box.depth - 1) % (_COLUMNS - 1))
     rows = 0
 
@@ -135,7 +135,8 @@ def _arrow(source: Box, target: Box) -> str:
         target.y + BOX_HEIGHT // 2,
     )
     if end_x < x:
-        # The arrow returns between two rows. Each row turns at its own distance, so arrows stay apart.
+        # An arrow to the left runs through the gap between two rows. The position of its first bend depends
+        # on the source's row, so that such arrows do not overlap.
         turn, gap = _TURN - source.y // _ROW % 6 * 5, end_y + _ROW // 2 * (1 if y >= end_y else -1)
         return f"M{x},{y}h{turn}V{gap}H{end_x - 24}V{end_y}H{end_x - 2}"
     bend = x + (_COLUMN - BOX_WIDTH) // 2

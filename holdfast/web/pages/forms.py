@@ -51,7 +51,7 @@ class Fields(dict[str, str]):
         """Return a position as the command line spells it, or None if the field is empty."""
         text = self.text(name)
         position = read_position(text, name, Cut.parse) if text else None
-        # Round a relative time down to seconds for display. "now" stays exact, or it would lie in the past.
+        # Round a relative time down to seconds for display, except "now", which would move into the past.
         if isinstance(position, datetime) and relative_us(text):
             return position.replace(microsecond=0)
         return position

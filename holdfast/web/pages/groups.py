@@ -23,7 +23,7 @@ from holdfast.web.visitors import Bus
 router = APIRouter(prefix="/groups")
 
 _MAX_STUCK = 20
-#: The page groups at most this many records by their error. An action still counts and covers all records.
+#: The page's summary by error covers at most this many records. An action still counts and covers them all.
 _MAX_GATHERED = 2_000
 
 Action = Literal["retry", "dead-letter", "discard"]

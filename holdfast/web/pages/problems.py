@@ -36,7 +36,7 @@ async def error_page(request: Request, error: HoldfastError, status: int) -> Res
         target = getattr(request.state, "next", asked if request.method == "GET" else "/")
         refusal = error if request.url.path == "/sign-in" else None
         if request.headers.get("authorization", "").lower().startswith("basic "):
-            # A browser would take 401 as a refusal of the proxy's password, and would prompt again.
+            # A proxy uses Basic authentication. After a 401, the browser would ask for that password again.
             status = HTTPStatus.FORBIDDEN
         return page(request, "sign_in.html", status, next=target, error=refusal)
     passing = status in PASSING

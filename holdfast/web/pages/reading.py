@@ -50,7 +50,7 @@ async def read_newest(
     spans = {partition: span for partition, span in spans.items() if span}
     if not spans:
         return Newest([], 0)
-    # Stored sizes are compressed, so one record is read to estimate how many fit on the page.
+    # Read one record to estimate how many fit on the page, because the topic reports only compressed sizes.
     busiest = max(spans, key=lambda partition: len(spans[partition]))
     found = await _read(bus, topic.name, {busiest: spans[busiest][-1:]})
     size = max((len(record.value) for record in found), default=0)

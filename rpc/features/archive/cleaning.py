@@ -64,16 +64,16 @@ class Cleaner:
         self.writing = asyncio.Lock()
         self.unknown_objects = 0
         self._listed_at = -math.inf
-        #: Listings are frequent until this time.
+        #: Until this time, the archive is listed every ``_LIST_AGAIN_S``, to find uploads that arrived late.
         self._late_until = -math.inf
         #: This maps each dead object to the log index at which this node first saw it dead. Deletion waits
-        #: for all brokers to reach that index, which stays fixed so that even a lagging broker reaches it.
+        #: until all brokers reach that index. A slow broker might never reach an index that kept moving.
         self._dead_at: dict[int, int] = {}
         self.late_upload_s = _LATE_UPLOAD_S
         #: This maps each object that has never held a chunk to the monotonic time until which its upload may
         #: still arrive.
         self.arrives_until: dict[str, float] = {}
-        #: These objects from ``arrives_until`` have no salt, and this node is known to have created them.
+        #: This node created these objects of ``arrives_until``, so it may delete them even without a salt.
         self.created: set[str] = set()
 
     @property

@@ -178,8 +178,8 @@ class Archive(Location):
         """Copy archived chunks of one topic to a new object, and make their rows refer to it."""
         old, size = [each.chunk for each in packed], sum(len(each.data) for each in packed)
         async with self.new_object(old[0].topic_id) as target:
-            # Check the chunks again. An erasure may have finished since the download, and would never delete
-            # the erased records from the new object.
+            # Check that the chunks are still current. If an erasure has finished since the download, the new
+            # object would bring the erased records back, and nothing would delete them.
             if not self.query(lambda r: all(archive.is_current(r, chunk) for chunk in old)):
                 raise FailedPreconditionError("archived records were trimmed or erased meanwhile; try again")
             new = await self.upload(target, packed)

@@ -35,9 +35,9 @@ _CHECK_EVERY_S = 3_600.0
 _BUSY_INTERVAL_S = 1.0
 _BUSY_RUNS = 10
 _RETRY_MS = 5_000
-#: Each cleaning reads the rows of all dead objects, so it runs less often while there are many.
+#: Each cleaning reads all dead objects' rows, so it first waits one second for every this many dead objects.
 _DEAD_ROWS_PER_S = 1_000
-#: After an eviction, the job rests for as long as the eviction took, so that the engine can serve clients.
+#: After each step that frees archived batches locally, the job rests, so that the engine can serve clients.
 _PACE = Pace(1, maximum_s=0.02)
 
 
@@ -172,7 +172,7 @@ class Archiving(_ArchiveJob):
                 break
             self.node[Archive].problems.pop(self.name, None)
         if failed:
-            # Each attempt may pack and upload a whole object, so a quick retry would slow down publishes.
+            # Retry only after a pause: each attempt may upload a whole object, which slows down publishes.
             error = next(iter(failed.values()))
             raise UnavailableError(error.message, retry_after_ms=_RETRY_MS) from error
         self._busy_runs = max(self._busy_runs - 1, 0)

@@ -170,8 +170,8 @@ async def _read_token(bucket: Bucket, expected: str) -> str:
     token = ""
     with suppress(MissingObjectError):
         token = ownership.decode_marker(await bucket.read(MARKER))
-        # An earlier attempt to set the location may have reached the store late and overwritten the marker.
-        # Read the marker's copy then.
+        # A late write from an earlier attempt to set the location may have overwritten the marker. In that
+        # case, read the marker's copy, whose name contains the expected token.
         if token != expected and ownership.is_same_owner(token, expected):
             token = ownership.decode_marker(await bucket.read(ownership.marker_copy(expected)))
     return token

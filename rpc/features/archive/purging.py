@@ -30,7 +30,7 @@ from holdfast.storage.port import Reader
 _SHOWN = 5
 #: An erasure of topics that do not use the archive waits this long for a listing.
 _LISTING_S = 5.0
-#: Each attempt lists the whole location, so a purge that needs an operator is repeated slowly.
+#: A purge that needs an operator's help is retried only after this time, as each attempt lists all objects.
 _OPERATOR_MS = 10_000
 
 #: The partition and the base offset of a chunk.

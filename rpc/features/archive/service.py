@@ -62,9 +62,9 @@ class ArchiveService(Service):
         async with self._setting:
             op = await node[Archive].prepare(request.location, request.take_over, request.lost)
             old = node[Archive].location()
-            # A trace is a file by which a cluster detects a twin. A moved archive may contain this cluster's
-            # own old traces, which the log has forgotten, so a move dismisses them. It does so only if no
-            # twin is known, because a twin may have mounted the same files at another path.
+            # A cluster takes an unknown trace file in the archive as the sign of a twin. A moved archive may
+            # hold old traces of this cluster that the log has forgotten, so a move dismisses the traces. But
+            # not if a twin was seen before the move: the new path may be a mount of the same files.
             moves = old is not None and old.url != op.set_archive.url
             dismisses = request.take_over or (moves and await node[Archive].twins.is_alone(left() / 4))
             await node.submit(op, left(), event)

@@ -21,11 +21,12 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
 
-#: These bound the interval between traces, the files by which twins detect each other. A twin must see a new
-#: trace before it abandons an upload that was open when the disks were copied.
+#: These bound the interval between traces, the files by which twins detect each other. Traces must be
+#: frequent, so that a twin sees one before it deletes an upload that was open when the disks were copied.
 _MIN_INTERVAL_S, _MAX_INTERVAL_S = 1.0, 60.0
-#: Even a stopped parent cluster can show new traces twice: once from the lost end of its log, and once by a
-#: late upload. More new traces than that prove that the parent still runs.
+#: The parent is the cluster from which this cluster was promoted. Even if the parent has stopped, new traces
+#: of it can appear twice: from the lost end of its log, and from a late upload. If they appear more often,
+#: the parent is still running.
 _MAX_RENEWALS = 2
 
 
@@ -133,8 +134,8 @@ class Twins:
     async def check_objects(self, unknown: Sequence[str]) -> None:
         """Report a twin below feature level 6, which leaves no traces, by objects ahead of the log."""
         ahead = await self._location.scan(lambda r: ownership.written_ahead(r, unknown))
-        # Once the operator has dismissed the alarm, these objects must not raise it again, so that they can
-        # be listed and deleted.
+        # Do not report these objects again after the operator has dismissed the alarm. The operator could not
+        # delete them while a twin is reported.
         if ahead and not self._was_dismissed:
             await self.report(ahead[0])
 

@@ -39,9 +39,9 @@ _T = TypeVar("_T")
 _LOG_BYTES = 512 << 10
 #: A message of table rows is smaller, because thousands of small rows are slow to process.
 _TABLE_BYTES = 128 << 10
-#: A backup rests after each step for as long as the step took. If the broker's other work used more than the
-#: share ``_BUSY`` of a processor meanwhile, the rest is this many times longer. It is longer still if
-#: processes wait for a processor.
+#: A backup rests after each step for as long as the step took. The rest is ``_GENTLENESS`` times as long if
+#: the broker's other work used more than the share ``_BUSY`` of a processor. It then also grows with the
+#: machine's load average.
 _GENTLENESS = 6
 _BUSY = 0.05
 _LONGEST_REST_S = 1.0
@@ -104,8 +104,8 @@ class BackupService(Service):
                 sent += piece.size
                 await rests.rest(spent)
                 if after >= goal:
-                    # Copy the entries that arrived meanwhile in another round, but only if they number at
-                    # most half of this round's entries. That makes the rounds end.
+                    # More entries have arrived during this round. Copy them in another round only if that
+                    # round is at most half as long as this one, so that the loop ends.
                     if piece.applied - goal > round_entries // 2:
                         break
                     goal, round_entries = piece.applied, piece.applied - goal
@@ -228,7 +228,7 @@ class _Piece:
         self._rows = journal.read_values(r, after + 1, meta.applied_index, _LOG_BYTES)
         self.size = sum(len(value) for _, value in self._rows)
         self.index = self._rows[-1][0] if self._rows else after
-        #: The remaining entries are sent together with the state.
+        #: If true, few entries remain, and the backup sends them together with the state.
         self.last = self.size < _LOG_BYTES and (not self._rows or self.index == meta.applied_index)
 
     def message(self) -> cluster_pb2.LogRows:

@@ -25,8 +25,8 @@ class Compaction(Job):
         super().__init__(node)
         self._compactor = node[Compactor]
         self._reclaimer = Reclaimer(node)
-        #: This maps each partition of a dead-letter topic to the last rewrite whose removed records have been
-        #: settled.
+        #: Rewrites can remove dead letters, which must then be settled. This maps each partition of a
+        #: dead-letter topic to the last rewrite for which that was done.
         self._letters_settled: dict[tuple[int, int], int] = {}
 
     def follow(self) -> None:

@@ -13,7 +13,7 @@ from holdfast.storage.damage import DamagedRowError
 
 #: One run frees or skips at most this many entries. The next run continues after them.
 _MAX_ENTRIES = 100_000
-#: Entries that wait for their batches to expire are searched again after this many seconds.
+#: A log entry is not moved if its batches will expire soon. It is examined again after this many seconds.
 _SEARCH_AGAIN_S = 60.0
 
 

@@ -49,7 +49,8 @@ class _NextStep:
         if not self.search.advance(reader):
             return None
         purges = self.search.finished_topics and archive.read_location(reader) is not None
-        # Store the end of the search first, so that the search is not repeated while the purge waits.
+        # Before purging the archive, `stop_before_end` makes a step that only stores the search's position.
+        # Otherwise each retry of the purge would repeat the search.
         if self.search.chunks or (purges and not self.search.stop_before_end()):
             self.done = self.needs_archive = True
             return None
@@ -87,8 +88,8 @@ class Erasing(Job):
                 else:
                     self.node.waiting_erasures.pop(number, None)
         self._objects = {number: each for number, each in self._objects.items() if number in failed}
-        # Keep only this run's failures, because a step of unknown outcome may have finished an earlier
-        # waiting erasure.
+        # Forget the erasures that failed only in earlier runs. Such an erasure may have finished after all,
+        # if its error left the step's outcome unknown.
         self.node.waiting_erasures = {number: error.message for number, error in failed.items()}
         if failed:
             raise next(iter(failed.values()))
@@ -112,8 +113,8 @@ class Erasing(Job):
             if await objects.advance(term):
                 return
         except (HoldfastError, TimeoutError) as error:
-            # Continue without whole objects. The step below removes the records that it can reach, and fails
-            # if the cause persists.
+            # The search object by object has failed, so fall back to the ordinary step below. That step
+            # removes the records that it can reach, and fails if the cause persists.
             logger.debug("erasure %d takes a step without whole objects: %r", number, error)
         while True:
             work = _NextStep(number, self.node.clock, objects.order)

@@ -23,8 +23,7 @@ from holdfast.v1 import log_pb2
 _POLL_S = 0.01
 #: A dry run leaves the event loop to other calls for this long after each slice.
 _SLICE_PAUSE_S = 0.002
-#: A finished erasure waits this long for the other brokers. A broker that hears from no leader for this long
-#: assumes that the cluster has no leader.
+#: After an erasure has finished, the call waits up to this long for the other brokers to apply it.
 _CONFIRM_S = 2.0
 #: This many hashes fit into one audit record.
 _HASHES_PER_RECORD = 250

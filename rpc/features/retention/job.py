@@ -29,12 +29,12 @@ from holdfast.v1 import log_pb2
 
 logger = logging.getLogger("holdfast.rpc.leader_jobs")
 
-#: One run proposes at most this many operations each for trims, expired marks and sweeps. The rest waits for
-#: the next run.
+#: One run proposes at most this many operations of each kind, such as trims. The remaining work waits for the
+#: next run.
 _MAX_STEPS = 1_024
 #: One scan of all partitions plans at most this many trims.
 _PLANNED = 256
-#: A run takes one step for every this many producers. A step checks 1,000, so 30 runs check them all.
+#: A run takes one expiry step per this many producers. A step checks 1,000 of them, so 30 runs check all.
 _PRODUCERS_PER_STEP = 30_000
 #: After a step, the job rests for as long as the step took, so that the engine can serve clients.
 _PACE = Pace(1, maximum_s=0.05)
@@ -99,7 +99,7 @@ class Retention(Job):
         risks = await asyncio.to_thread(self._name_groups_behind, ops)
         try:
             for op in ops:
-                # Note the position first, so that a trim that fails does not hold up the later partitions.
+                # Advance `_after` before the trim, so that a failing trim does not block later partitions.
                 self._after = (op.trim.topic_id, op.trim.partition)
                 frames = await self._bridge.read_repaired(partial(self._frame_trim, op), STEP_TIMEOUT_S)
                 for framed in frames:

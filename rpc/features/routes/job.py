@@ -33,7 +33,7 @@ class Routing(Job):
         self._router = self._new_router()
         self._watch: Watch | None = None
         self._is_fetching = False
-        #: The term and the last change of topics or routes that the router knows.
+        #: The router was last loaded at this term and ``topics_index``.
         self._loaded: tuple[int, int] | None = None
         #: These limit the log to one line a minute for each route and kind of problem.
         self._lines: dict[tuple[str, str], LogLimit] = defaultdict(lambda: LogLimit(1))
@@ -50,7 +50,7 @@ class Routing(Job):
             await self._refresh()
             await self._round()
         except BaseException:
-            self._reset()  # The router may hold half a round. The stored positions are always right.
+            self._reset()  # The round may be half done, so start again from the stored positions.
             raise
         pause = max(0.0, self._router.due() - self.node.clock.monotonic())
         return min(pause, _FETCH_PAUSE_S) if self._is_fetching else pause
@@ -69,8 +69,8 @@ class Routing(Job):
         self._watch = bridge.watch(keys)
         self._watch.on_touch = self.wake
         # The watch reports every append after the index that is visible now, so the router may read up to
-        # that index. But a topic created since the load may be a source that the router does not know. In
-        # that case the router stops at the load's index, and leaves newer records to the next load.
+        # that index. But if topics have changed since `load`, the router may not know all its sources. It
+        # then reads only up to the index from before `load`, until it is loaded again.
         latest = bridge.progress
         known = latest if latest.topics_index == progress.topics_index else progress
         self._router.touch(keys, known.visible_index)
@@ -100,7 +100,7 @@ class Routing(Job):
         try:
             not_before = await self._propose(step)
         except HoldfastError as error:
-            # The router retries a conflict at once. After any other error, it shows the route as waiting.
+            # The router retries conflicts silently, so turn repeated conflicts into an error that it shows.
             problem = self._refusals.add(step.op.name, error) if isinstance(error, CONFLICTS) else ""
             cause = UnavailableError(problem, retry_after_ms=0) if problem else error
             self._router.refused(step, cause, node.clock.monotonic())
@@ -123,8 +123,8 @@ class Routing(Job):
     async def _propose(self, step: Step) -> float:
         """Store a step, and return the time until which its target asks the route to pause."""
         node = self.node
-        # Dead letters bypass the guards, as a group's dead letters do, because their topic's limits must not
-        # stop the route.
+        # Only the copies are subject to the limits on publishing. Dead letters are exempt, as those of groups
+        # are, because the limits of the dead-letter topic must not stop the route.
         copies = [part for part in step.parts if part[0] != step.cursor.binding.dead]
         # Do not wait until the store shows the step, because the router plans from its positions in memory.
         pause_ms = await node.steps.commit_records(lambda: step.framed, copies, wait=False)
@@ -143,5 +143,5 @@ class Routing(Job):
     def _new_router(self) -> Router:
         node = self.node
         step_bytes = min(MAX_STEP_BYTES, node.limits.max_request_bytes)
-        # A TestBus does not delay acknowledgements, so the router does not delay its steps there either.
+        # A TestBus sets `commit_delay` to zero, and then the router does not delay its steps either.
         return Router(node.copy_limits, step_bytes, gathers=node.delivery.commit_delay > 0)

@@ -272,7 +272,7 @@ class RouteService(Service):
             return self._for_caller(next(describe_routes(reader, [route], positions=True)))
 
     def _for_caller(self, route: pb.Route) -> pb.Route:
-        # Show a reason only while the route lags, because the router's reason can briefly outlast the wait.
+        # A route without lag is not waiting, even if the router has not cleared its `waiting_reason` yet.
         if route.lag:
             route.waiting_reason = self._node.waiting_routes.get(route.name, "")
         if route.counts.last_error and not may_read_sources(self._policy, route.definition):

@@ -59,7 +59,7 @@ class Timers(Job):
         self._watch.wake()
 
     async def wait(self, seconds: float) -> None:
-        # After a full step, more timers are due, and a pause would only delay them further.
+        # Skip the pause if a step reached its size limit, because more timers are already due.
         rest = 0.0 if self._behind else _PACE.rest_after(self._planning_s)
         await asyncio.sleep(rest)
         if seconds > rest and not self.woken.is_set():

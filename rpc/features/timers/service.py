@@ -88,8 +88,8 @@ class TimerService(Service):
         """Create or replace a schedule. Replacing one also takes ``manage`` on its present topic."""
         asked = request.schedule
         needs = [Need("manage", "topic", asked.topic)]
-        # Even a call that changes nothing needs the consume grant, because its answer reveals whether the
-        # stored record equals the caller's record.
+        # A caller without the manage grant may repeat an identical schedule. That takes the consume grant,
+        # because the answer reveals whether the stored record equals the caller's record.
         only_repeats = await self._node.may_only_repeat(needs, Need("consume", "topic", asked.topic))
         refuse_audit_topic(asked.topic)
         name = check_name(asked.name, what="schedule", field="name")
