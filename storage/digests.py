@@ -63,7 +63,7 @@ def recompute_digest(r: Reader, topic_id: int, partition: int) -> Recomputed:
         raise StorageError(f"there is no partition {partition} of topic {topic_id}")
     digest = digest_before(r, topic_id, partition, state)
     covered = expected = state.start_offset
-    rewritten = False  # True once the digests were verified up to a batch that has lost records.
+    rewritten = False  # If true, the digests were verified up to a batch that has lost records.
     for row in partitions.index_scan(r, topic_id, partition, state.start_offset):
         if row.base_offset != expected:
             break

@@ -33,9 +33,9 @@ class FlowRow(msgspec.Struct, frozen=True, gc=False):
     retrying: int = 0  # The number of the flow's rows in ``retries``.
     settled_at_us: int = 0  # The log time at which a record was last settled.
     owner: str = ""  # The id of the member that owns the partition.
-    #: The log index of the last seek. Without a seek, it is the index at which the group began to read the
-    #: partition, if it began before the partition's end (see ``notes_first_position``). It is 0 if neither
-    #: happened since feature level 4.
+    #: This is the log index of the last seek. Without a seek, it is the index at which the group began to
+    #: read the partition, if it began before the partition's end (see ``notes_first_position``). It is 0 if
+    #: neither happened since feature level 4.
     restart_index: int = 0
     #: The offset at which the group began to read after the entry at ``restart_index``.
     restart_offset: int = 0

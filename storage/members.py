@@ -28,7 +28,7 @@ class MemberRow(msgspec.Struct, frozen=True, gc=False):
     fixed: bool  # If true, the member is static: it keeps its id and its partitions across restarts.
     grace_ms: int  # The member stays in the group for this long after its stream has ended.
     joined_at_us: int
-    lease: bytes = b""  # The `StoredLease` of a ``Receive`` call. From format 10 on, it follows the name.
+    lease: bytes = b""  # From format 10 on, the `StoredLease` of a ``Receive`` call follows the name.
     # A handler's row has no lease. Its topics and patterns follow the name instead.
     topics: tuple[str, ...] = ()
 

@@ -231,6 +231,6 @@ class Search:
         record = column(batch, at)
         deletes = is_deletion(record.key, record.value, compacted=bool(topic.compact_after_ms))
         if deletes and tuple(record.headers) == ERASE_HEADERS:
-            # Keep an erasure's own tombstone, which no route copies. It replaces all other tombstones.
+            # Keep the tombstone that an erasure appends in place of the removed ones. No route copies it.
             return False
         return self._progress.pass_number == MAIN_PASS or is_copy_of_removed(reader, record)

@@ -80,18 +80,18 @@ class Follower:
         #: When the peer was last asked for a sign of life, and whether it has sent nothing since.
         self.asked_at = float("-inf")
         self.owes_answer = False
-        #: The time of the peer's last reply to this leader. It is reset when a link or a term begins.
+        #: The peer last replied to this leader at this time. A new link or term sets it to the present.
         self.silent_since = 0.0
         #: The peer's handshake on the current or the last link.
         self.hello = peer_pb2.Hello()
-        #: The boot id in that handshake. Unlike ``boot_id``, it is known before the link's first frame.
+        #: This boot id comes from that handshake, so it is known before any frame. A restart changes it.
         self.hello_boot_id = 0
         #: The peer's last ack to this node as leader: its term, its index and the peer's data directory.
         self.confirmed_term = 0
         self.confirmed_index = 0
         self.confirmed_directory = b""
-        #: The peer's applied index at its last ack. Log trimming relies on this index and not on the acked
-        #: one, because a later leader can replace entries that the peer has not applied.
+        #: This was the peer's applied index at its last ack. The log is kept for a standby from here, and not
+        #: from the acked index, because a later leader can replace entries that the peer has not applied.
         self.reached_index = 0
         #: The peer's process is known to be gone.
         self.link_broken = False
@@ -143,8 +143,8 @@ class Follower:
         #: The index of the newest entry that the peer confirmed before that entry was committed. The fastest
         #: voters have the highest values.
         self.decisive_index = 0
-        #: The time, the log's last index and the journal's ``appended_bytes`` at the last moment when the
-        #: pacer was holding nothing back from this peer.
+        #: These fields hold the time, the log's last index and the journal's ``appended_bytes`` from the last
+        #: moment when the pacer was holding nothing back from this peer.
         self.updated_at = float("-inf")
         self.updated_index = 0
         self.updated_bytes = 0

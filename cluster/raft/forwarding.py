@@ -34,7 +34,7 @@ class Forwarding:
         self._core: RaftState
         self._forwarded: dict[int, tuple[Proposal, str]] = {}
         self._next_id = 0
-        #: For each leader that was sent operations, the last time when this node knew of no other leader.
+        #: This maps each leader that was sent operations to the last time when this node knew of no other.
         self._led_at: dict[str, float] = {}
         #: Nothing is sent to the leader before this monotonic time.
         self.blocked_until = 0.0

@@ -79,7 +79,7 @@ class StoreJournal:
         self._cache_limit = cache_bytes
         #: The name of the data directory, once the node has read or generated it.
         self.directory: bytes | None = None
-        #: A random id that changes when the process restarts. With a term, it identifies one leader's tenure.
+        #: This random id changes when the process restarts. With a term, it identifies one leader's tenure.
         self.boot_id = 0
         self._history = b""
         self.reload()

@@ -82,8 +82,8 @@ class _Wanted:
     next_at: float
     #: This node's applied index when it found the damage.
     found_at: int
-    #: The applied index of a peer that reported having no index row with this key, or 0. A peer whose applied
-    #: index is below ``found_at`` is ignored, because it may not have written the row yet.
+    #: A peer had no index row with this key at this applied index; 0 means that no peer has said so. A peer
+    #: whose applied index is below ``found_at`` is ignored, because it may not have written the row yet.
     absent_at: int = 0
     #: This node cannot apply or ship the log without the row.
     needed: bool = False

@@ -62,7 +62,7 @@ class Requests:
         self.storage_full = False
         #: The bytes that may be appended before the next check of free space.
         self.room = 1 << 62
-        #: How many bytes of its storage reserve the leader can use before followers start to refuse entries.
+        #: The leader can use this many bytes of its storage reserve before followers start to refuse entries.
         self.spare = 0
         #: The size of the largest operation refused for lack of space. It returns to 0 once that size fits.
         self.refused_bytes = 0

@@ -67,7 +67,7 @@ class EngineSettings:
     # -- apply
     apply_entries: int = 512
     apply_bytes: int = 8 * MIB
-    #: One turn of the engine's loop applies entries for at most this long, so that heartbeats stay on time.
+    #: One turn of the engine's loop applies no further entry after this long, so heartbeats stay on time.
     apply_time: float = 0.02
 
     # -- log trimming: the log keeps this many applied entries or bytes, whichever is less.
@@ -99,7 +99,7 @@ class EngineSettings:
     repair_deadline: float = 3.0
 
     # -- members and feature level
-    #: This node's site, in lower case. Whether the node votes depends on the site in the log, not on this.
+    #: This is the node's site, in lower case. Only the site in the log decides whether the node votes.
     site: str = ""
     #: If true, members with empty stores found a cluster by themselves. Otherwise they wait for an operator's
     #: request.

@@ -29,8 +29,8 @@ class Trimming:
         self._core = core
         self._snapshots = snapshots
         self._step = min(core.settings.keep_entries, _STEP)
-        #: The last ``standby_index`` (the slowest standby's position) that another leader sent. Until one
-        #: arrives, assume that the standbys need the whole log.
+        #: This is the last ``standby_index`` (the slowest standby's position) that another leader sent. Until
+        #: one arrives, assume that the standbys need the whole log.
         self._leader_index = core.journal.base_index
         #: The last ``standby_index`` of any leader, which may have been this broker.
         self._announced = self._leader_index

@@ -241,7 +241,7 @@ class Cursor:
         if condition is None or condition.variables != {"headers"} or condition.header_names is None:
             return None
         if not all(batch.columns.values):
-            # Skip the cache: the batch has a tombstone, whose result can differ even with the same headers.
+            # Skip the cache: an empty value may be a tombstone, whose result can differ for the same headers.
             return None
         if len(self._results) > _MAX_CACHED_RESULTS:
             self._results.clear()

@@ -282,7 +282,7 @@ def _check_destination(context: EntryContext, append: log_pb2.AppendOp, definiti
         )
     if append.topic_id != topic.id:
         raise _stale(f"the dead-letter topic is {name!r}, which is another one")
-    # With a producer id or idempotency keys, deduplication could drop the dead letter of a settled record.
+    # With a producer id or idempotency keys, a record could be settled but its letter dropped as a duplicate.
     if append.producer_id or any(batch.marks for batch in append.batches):
         raise InvalidArgumentError(
             "dead letters have neither a producer nor idempotency keys", metadata={"field": "dead"}

@@ -36,7 +36,7 @@ LEAST_ROOM = 1 / 32
 #: ``max_bytes`` would delay all later records, including critical ones.
 UNPROVEN_ROOM = 1 / 4
 #: A queue that has not been empty for this many seconds is a standing queue, which is a sign of overload.
-#: This is also the longest time that a request waits for room before an early refusal.
+#: A request that accepts early refusals also waits at most this long for room.
 STANDING_QUEUE_S = 0.1
 
 _SAMPLE_S = 0.02

@@ -156,8 +156,8 @@ class ChunkCache:
                 chunk = miss.chunk
             finally:
                 self._held = {}
-            # A chunk that was missed twice has been evicted during this read. Keep such chunks until the read
-            # ends, so that it finishes however small the cache is.
+            # A chunk that was missed twice did not stay in the cache. Keep such chunks until the read ends,
+            # so that it finishes however small the cache is.
             held = {each: rows for each, rows in held.items() if misses[each] > 1}
             misses[chunk] = misses.get(chunk, 0) + 1
             if chunk in self._failures:

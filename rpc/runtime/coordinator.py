@@ -29,7 +29,7 @@ class Coordinator:
         self._bridge = bridge
         self._topology = topology
         self._make = make
-        #: The host of the groups in the present term. It is None on a follower, and until ``host`` is called.
+        #: This hosts the groups in the present term. It is None on a follower, and until ``host`` is called.
         self.current: GroupHost | None = None
         self.closed = False
         bridge.listen(self._on_progress)

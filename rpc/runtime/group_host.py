@@ -67,7 +67,7 @@ class GroupHost:
         self._waits: set[asyncio.Task[None]] = set()
         #: The error that ended this host, or None while it runs.
         self.ended: HoldfastError | None = None
-        #: The number of leadership transfers under way. ``store_leases`` is called before each transfer.
+        #: This counts the leadership transfers under way. ``store_leases`` is called before each transfer.
         self.transfers = 0
         self.store_leases: Callable[[], Awaitable[None]] | None = None
         self._topics_index = bridge.progress.topics_index

@@ -98,14 +98,14 @@ class Node:
         self.started = clock.monotonic()
         self.events = events
         self.logged_events = logged = logged_events or events
-        #: Counts a refused publish by its error's reason. It does nothing until monitoring replaces it.
+        #: This counts a refused publish by its error's reason. It does nothing until monitoring replaces it.
         self.count_refusal: Callable[[str], None] = lambda _: None
         self.limits = limits = settings.limits
         #: The limits of the copies that routes make.
         self.copy_limits = BatchLimits(
             max_record_bytes=limits.max_record_bytes, max_key_bytes=limits.max_key_bytes
         )
-        #: The reason why each stalled route waits. The dict is never changed in place, so it is thread-safe.
+        #: This maps each waiting route to its reason. It is only ever replaced, so any thread may read it.
         self.waiting_routes: dict[str, str] = {}
         #: The reason for each erasure that waits, by its number.
         self.waiting_erasures: dict[int, str] = {}

@@ -28,7 +28,7 @@ from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
 
-#: The timeout in seconds for each wait within a step: for a repair, for admission, for the log or the store.
+#: Each wait in a step may take this many seconds, whether for a repair, admission, the log or the store.
 STEP_TIMEOUT_S = 10.0
 #: After this many refusals in a row, a job warns and pauses the work.
 MAX_REFUSALS = 16

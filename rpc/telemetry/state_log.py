@@ -141,8 +141,8 @@ class LeaderLog:
         self._since: float | None = None
         #: The cause that was logged last for the present lack of a leader; empty if none was logged.
         self._cause = ""
-        #: The time since which so many voters have lost their data that the rest is no majority, or else
-        #: None.
+        #: Since this time, so many voters have lacked their data that the rest is no majority. It is None
+        #: while there is a leader, or while enough voters have their data.
         self._emptied_since: float | None = None
 
     def look(self, progress: Progress, status: EngineStatus, now: float) -> None:

@@ -464,7 +464,7 @@ class Selection:
         backlogs = flow.backlogs(offset for offset, _ in picks[start:]) if self._holder.key_runs else []
         self._fetched.has_backlog |= bool(backlogs)
         definition = self._group.definition
-        # Send one record per key under these limits, as records queued in a worker would count against them.
+        # Under these limits, send no further record of a key: it would count against them while it is queued.
         is_limited = definition.tenant_concurrency or definition.tenant_rate or definition.max_lease_ms
         if is_limited or definition.rate_limit or self._longest_run < 2:
             return used

@@ -20,8 +20,8 @@ from holdfast.cluster.delivery.partition.retrying import Retry
 
 #: A suspect that is probably healthy gets this width, so any number of other records may run beside it.
 _UNLIMITED = 1 << 62
-#: The leader checks which suspects a member still holds only after 1/64 of that number of leases may have
-#: ended. That keeps the average cost of an ack constant.
+#: The leader checks which suspects a member still holds only once at least one in this many of them may
+#: have left it. That keeps the average cost of an ack constant.
 _REVIEW_EVERY = 64
 
 

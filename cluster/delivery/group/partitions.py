@@ -13,7 +13,7 @@ from holdfast.cluster.delivery.partition.open_flow import open_flow
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.group_definition import Definition
 
-#: ``failed_with`` is pruned only beyond this many spare entries, which cover failures not yet in the log.
+#: ``failed_with`` may keep this many extra entries, for failures that the log has not stored yet.
 _SPARE_FAILURES = 1_024
 
 

@@ -109,7 +109,7 @@ class Transactions:
             if not claim.session.holder.gone:
                 partition.settled_by(claim.session, flow.window.top)
             if self._state.partitions.get(partition.key) is partition and flow.window.floor > flow.durable:
-                # A seek changes the partition's alias, and makes the transaction's floor stale.
+                # If the alias has changed, a seek has happened since the claim, whose floor is then stale.
                 same_alias = partition.alias == claim.partitions[partition]
                 if same_alias and claim.floors.get(flow.key) == flow.window.floor:
                     flow.durable = flow.window.floor

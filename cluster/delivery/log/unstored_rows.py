@@ -32,7 +32,7 @@ class UnstoredRows:
         # Each value holds the owner, and the generation in which it got the partition.
         self._owners: dict[PartitionKey, tuple[str, int]] = {}
         self._topics_seen: frozenset[int] = frozenset()
-        #: Each partition's stored ``fence``, which is the log index of the last seek.
+        #: This holds each partition's stored ``fence``, a number that each seek raises.
         self._fences: dict[PartitionKey, int] = {}
 
     def lay_over(self, stored: GroupRows | None, visible: int) -> GroupRows:

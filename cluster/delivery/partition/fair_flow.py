@@ -49,7 +49,7 @@ class FairFlow(KeyedFlow):
     def __init__(self, key: PartitionKey, topic: str, definition: Definition, limits: TenantLimits) -> None:
         self.limits = limits
         self.tenants = TenantQueues(key, limits)
-        #: Due retries are queued here by tenant, so that tenants also take turns at being retried.
+        #: Due retries are queued here, so that tenants take turns within the share of time that retries get.
         self.due = TenantQueues(key, limits)
         self.fair_by = definition.fair_by
         self._by_key = definition.ordering == Ordering.KEY

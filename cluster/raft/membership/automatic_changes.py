@@ -87,8 +87,8 @@ class AutomaticChanges:
         if old.level < highest and not blocked and (self._has_waited() or self._is_new(highest)):
             wanted = self._in_reach(self.raised(old))
         if wanted is None and old.level > FIRST:
-            # The level cannot rise now, so try a change of members. That may unblock the level, because a
-            # voter that has lost its data blocks it.
+            # If the level does not rise now, try a change of members. That may also unblock the next level,
+            # because a voter that has lost its data blocks it.
             wanted = self._in_reach(self._next_step(old, now))
         if wanted is None:
             return

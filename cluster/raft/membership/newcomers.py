@@ -30,7 +30,7 @@ class Newcomers:
         self._core = core
         self._roster = roster
         self._started_at = core.clock.monotonic()
-        #: For each broker that has a copy, the copy's address and the time of its last handshake. The dict is
+        #: This maps each copied broker to the copy's address and the time of its last handshake. The dict is
         #: replaced, never changed, because other threads read it.
         self._copies: dict[str, tuple[str, float]] = {}
 

@@ -120,7 +120,7 @@ class Rejoin:
         #: While this is set, leaders do not count this node's acks.
         self.uncounted = self.joining
         self._answers: dict[str, _Answer] = {}
-        #: The term and commit index that the leader reported once this node's acks counted (step 3 above).
+        #: The leader reported this term and commit index after this node's acks began to count (step 3).
         self._confirmed: tuple[int, int] | None = None
         self._began_at: float | None = None
         self._next_query = 0.0

@@ -48,7 +48,7 @@ class Roster:
         self.configuration = self.located = founding
         self.voters: tuple[Follower, ...] = ()
         self.votes = False
-        #: The index of a configuration that removes this node. The node does not apply it before a leader has
+        #: The configuration at this index removes this node. The node does not apply it before a leader has
         #: reported its commit index, because later committed entries might add the node again.
         self.holds_at = 0
         #: This node was removed, and exits at this applied index unless it was added again.

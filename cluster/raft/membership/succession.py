@@ -34,7 +34,7 @@ class _Claim:
     """Holds a peer's handshake that names this node's history as a parent."""
 
     hello: peer_pb2.Hello
-    #: The histories from which the peer's history descends, starting with this node's history.
+    #: The peer's history descends from these histories, of which the first is this node's history.
     parents: list[log_pb2.ParentHistory]
     received_at: float
     believed_at: float

@@ -113,8 +113,8 @@ class Erasing(Job):
             if await objects.advance(term):
                 return
         except (HoldfastError, TimeoutError) as error:
-            # The search object by object has failed, so fall back to the ordinary step below. That step
-            # removes the records that it can reach, and fails if the cause persists.
+            # The search of whole archive objects has failed, so fall back to the ordinary step below. That
+            # step removes the records that it can reach, and fails if the cause persists.
             logger.debug("erasure %d takes a step without whole objects: %r", number, error)
         while True:
             work = _NextStep(number, self.node.clock, objects.order)

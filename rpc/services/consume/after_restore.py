@@ -46,7 +46,7 @@ class ReturningMembers:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        #: The hashes of the members that sent no history id and were admitted since the restore or recovery.
+        #: This holds a hash of each member admitted without a history id in the first term after a restore.
         self._joined: set[int] = set()
 
     def check(self, start: bus_pb2.SubscribeStart, progress: Progress) -> None:

@@ -69,7 +69,7 @@ class MergedReading:
         self._resume = {(each.topic_id, each.partition): each for each in request.resume}
         self._keeps_ends = bool(request.resume) and not (request.follow or request.extend)
         self._begun = False
-        #: The offset ranges, one per partition, that have not been announced to the client yet.
+        #: These offset ranges, one per partition, have not been announced to the client yet.
         self._new: list[Span] = []
         #: This was the cluster's next topic id when the topics were last searched.
         self._next_topic_id = -1

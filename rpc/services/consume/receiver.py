@@ -91,7 +91,7 @@ class Receiver:
     ) -> None:
         self.request_id = ""
         self.answer: bus_pb2.ReceiveResponse | None = None
-        self._is_repeated = False  # True once ``answer`` has also been sent to a retry of the call.
+        self._is_repeated = False  # If true, ``answer`` has also been sent to a retry of the call.
         # The stored lease names this many records. If fewer are in flight, the receiver has lost some.
         self._held = 0
         self._caller_until = 0.0  # A seek has ended the lease, but the caller may work until this time.

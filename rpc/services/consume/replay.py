@@ -98,7 +98,7 @@ class ReplayService(Service):
         super().__init__(node)
         self._settings, self._egress, self._emit = node.delivery, node.egress, node.events
         self._active = 0
-        # True if the last attempt to catch up found no leader. Replays then skip it until a leader is known.
+        # If true, no leader was known after the last try to catch up. Replays skip that wait until one is.
         self._alone = False
 
     @property

@@ -44,7 +44,7 @@ _ACTIONS = {
     groups_pb2.RESOLUTION_DISCARD: "discard record",
 }
 _GIVEN_UP = "given up by an operator"
-#: The limits of one operation: its records after the first, the bytes of its dead letters, and the seconds
+#: These limit one operation: its records after the first, the bytes of its dead letters, and the seconds
 #: spent on planning it.
 _MAX_MORE, _MAX_BYTES, _MAX_SECONDS = 250, 512 << 10, 0.1
 

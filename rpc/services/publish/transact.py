@@ -220,7 +220,7 @@ class TransactService(Service):
                 if ticket is not None:
                     ticket.refund()
                 # An earlier call of this transaction has settled the records. This call can have claimed them
-                # only if a seek has delivered them again since, so give up those claims.
+                # only if they were delivered again after a seek, so give up those claims.
                 outcome = AlreadySettledError("an earlier call of this transaction has settled them")
                 for claim in claims:
                     claim.renounce()
