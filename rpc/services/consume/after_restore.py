@@ -64,7 +64,7 @@ class ReturningMembers:
         if len(self._joined) >= _MAX_MEMBERS or not is_first_term(self._store, progress):
             return
         member = hash((start.group, start.member_id))
-        # A member without a definition (``plain``) never reports ``holding``, so assume it holds records.
+        # A member without a definition (``plain``) does not list its unfinished records, so assume some.
         if start.welcomed and member not in self._joined and (start.holding or start.plain):
             text = (
                 f"the cluster was restored or recovered since member {start.member_id!r} joined group "
