@@ -391,7 +391,7 @@ class Catalog:
             reached = unbroken_from(segments, base.index + 1)
             covered = [point for point in self.points if base.index <= point.index <= reached]
             last = covered[-1]
-            # Take the earliest time of all files: times go back in the log if an operator rewound the clock.
+            # Take the range's earliest time: times go back in the log if an operator rewound the clock.
             later = (s.first_time_us for s in segments if base.index < s.first <= last.index)
             from_us = min([base.entry_time_us, *filter(None, later)])
             found.append(Range(base.index, last.index, from_us, last.time_us))

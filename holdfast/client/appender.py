@@ -152,7 +152,7 @@ class Appender:
     async def _append(self, records: Sequence[NewRecord]) -> list[BatchAck]:
         async with self._turn:
             if self.doubtful:
-                # New records would reuse those records' sequence numbers, and be dropped as duplicates.
+                # New records would reuse the doubtful records' sequence numbers and be dropped as duplicates.
                 raise FailedPreconditionError("earlier records may or may not be stored; use a new Appender")
             await self._read_topic()
             acks: list[BatchAck] = []

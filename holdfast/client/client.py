@@ -107,7 +107,7 @@ class Client(
         self.clock = Clock()
         self.lifespan: Callable[[Client], AbstractAsyncContextManager[object]] | None = None
         self._session: Session | None = None
-        #: Without a tracer, this caches a second and the empty spans that all its transactions share.
+        #: Without a tracer, all transactions of one second share one empty set of spans, which is kept here.
         self._untraced: tuple[int, TransactionSpans] | None = None
         self._subscriptions: set[Subscription | Membership] = set()
         self._host = HandlerHost(

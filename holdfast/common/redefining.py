@@ -9,7 +9,7 @@ from holdfast.errors import GroupConflictError
 
 _T = TypeVar("_T")
 
-#: The number of attempts. Each lost race means that another writer won, so 100 attempts serve 100 writers.
+#: Each lost race means that another writer won, so this many attempts suffice for this many writers.
 _MAX_WRITERS = 100
 
 

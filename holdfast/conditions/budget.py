@@ -20,7 +20,7 @@ from holdfast.conditions.values import EvaluationError
 
 _T = TypeVar("_T")
 
-#: The units of work that all users of a budget may do in one turn (a few milliseconds) before they yield.
+#: All users of a budget together may do this much work in one turn (a few milliseconds) before they yield.
 TURN_WORK = 15_000
 #: Reading a large JSON value costs one unit of work per character of the expression, per this many bytes.
 _BYTES_PER_WORK = 16 << 10

@@ -38,7 +38,7 @@ class Pacer(Budget):
         self.spent_turns = 0
         self._waiting: dict[asyncio.Event, None] = {}
         self._is_planned = False
-        #: The shared evaluator. A call that needs several turns takes it away and stores a new one here.
+        #: Calls share this evaluator. A call that needs several turns keeps it and stores a new one here.
         self._spare = Evaluator(self)
 
     def spend(self, work: int) -> None:

@@ -115,7 +115,7 @@ class _Endpoint:
         self._retry = retry
         self._on_gone = on_gone
         self._gone = False
-        #: Seconds from a request's start after which reading its response stops, so the handler ends in time.
+        #: Reading a response stops this many seconds after the request began, so the handler ends in time.
         self.patience = 0.0
         self._session: aiohttp.ClientSession | None = None
         self._sessions = _open_session()

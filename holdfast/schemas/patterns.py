@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from holdfast.schemas.scalars import DECIMAL_OR_NAN
 
-#: Up to this many partial matches cost no extra steps, because the matcher's lookup table has room for them.
+#: Up to this many partial matches cost no extra steps, as the matcher's table holds all their combinations.
 _FREE_MATCHES = 12
 _MAX_MATCHES = 1_000_000
 #: A Unicode class, such as all letters, compiles to about the size of this many plain characters.

@@ -23,7 +23,7 @@ from holdfast.text.time_text import epoch_us, format_time
 
 #: The control characters and marks of text direction that JSON does not escape by itself.
 _UNSEEN = re.compile("[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
-#: Finds the start of a shell command, either at the start of a line or after a colon.
+#: This finds the start of a shell command, either at the start of a line or after a colon.
 _COMMAND = re.compile(r"(?:^|(?<=: ))(?:holdfast [a-z]|export [A-Z])")
 
 

@@ -102,7 +102,7 @@ class Taking:
     # -- what is there ---------------------------------------------------------
 
     def _adopt(self, catalog: Catalog) -> None:
-        """Find files of log entries that a run has left that did not end."""
+        """Take over the log files that an unfinished backup has left, and note which of them are damaged."""
         named = {segment.name for segment in catalog.log()}
         # If the catalog has only the recent restore points, skip older files: earlier points may own them.
         known = 0 if catalog.whole else catalog.points[0].index
@@ -175,7 +175,7 @@ class Taking:
                 raise ClosedError("the client has been closed") from None
             except (DeadlineExceededError, CorruptBatchError) as failed:
                 error = failed
-            # After an archive error, only newly copied archive objects count as progress and extend the time.
+            # After an archive error, only new archive objects extend the deadline, not log entries or tables.
             archive_failed = "object" in error.metadata
             if len(catalog.objects) > objects or (self._received > before and not archive_failed):
                 deadline = loop.time() + _PATIENCE_S

@@ -24,7 +24,7 @@ from holdfast.v1 import cluster_pb2
 from holdfast.v1 import monitoring_pb2 as pb
 from holdfast.v1.methods import Cluster, Monitoring
 
-#: The timeout for telling all brokers that an outbox has no waiting rows any more.
+#: Each broker has this long to take the report that a topic's outbox rows are no longer late or set aside.
 _CLEARING_SECONDS = 2.0
 
 

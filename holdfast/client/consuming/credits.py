@@ -53,7 +53,7 @@ class Credits:
             return 0
         room = self.max_in_flight - records.open
         if self.limit is not None:
-            # Buffered records count against the limit, except those that will never begin (see `unbegun`).
+            # Buffered records count against the limit, except a broken connection's, which will never begin.
             room = min(room, self.limit - records.unbegun)
         more = max(0, room - self.granted)
         self.granted += more

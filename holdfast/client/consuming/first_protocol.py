@@ -45,7 +45,7 @@ class _Call:
         self._aliases: dict[PartitionId, int] = {}
         self._partition_ids: dict[int, PartitionId] = {}
         self._last_alias = 0
-        #: For each unconfirmed Settle, by number: the committed offsets at which it counts as durable.
+        #: This maps each unconfirmed Settle's number to the committed offsets at which it counts as durable.
         self._waiting: dict[int, dict[PartitionId, int]] = {}
 
     # -- to the broker ------------------------------------------------------------

@@ -10,7 +10,7 @@ PROBE = 1 << 62
 #: Leases are trusted at most this long, because a broker's keepalive check ends the stream of a process that
 #: is frozen for longer.
 MAX_TRUST_SECONDS = 15.0
-#: By default, a leader keeps a disconnected member's leases for 1.5 s, so a longer absence may lose them.
+#: A longer pause or disconnection may lose the leases, because by default a leader waits only 1.5 s.
 AWAY_SECONDS = 1.4
 
 

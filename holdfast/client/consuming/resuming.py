@@ -142,7 +142,7 @@ class ResumingReplay(ABC, Generic[_Request]):
             call = nearer = watch = None
             try:
                 # `opening` limits how many replays await their first message. With `follow=True`, a silent
-                # broker could hold a place there forever, so such a replay bypasses the limit.
+                # broker would keep a place there occupied, so such a replay bypasses the limit.
                 patience = self._deadline - loop.time()
                 async with nullcontext() if self._follow else connection.opening.slot(patience):
                     call = endpoint.replay(await self._prepare(attempt))

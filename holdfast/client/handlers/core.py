@@ -113,7 +113,7 @@ class RunnerCore:
         #: The job of the last delivered record, if that record is a suspect.
         self._suspect: Job | None = None
         self._threaded = threaded
-        #: The number of records that the runner may hold. It does not shrink with the prefetch, because
+        #: The runner may hold this many records. The number does not shrink with the prefetch, because
         #: records that were already requested still need room when they arrive.
         self._capacity = options.capacity
         adapts = options.adapts_prefetch and live is None
@@ -519,7 +519,7 @@ class RunnerCore:
         if self.halves(call, error):
             self._put_back(call, out, in_halves=True)
         elif may_stay and self._flow_control.flows:
-            # Requeue the records locally, because brokers charge a record that is released too often.
+            # Requeue the records locally, because a record that is released too often counts as failed.
             self._put_back(call, out, in_halves=False)
         else:
             verdict = self._verdicts.of(call, error, stopping=self._phase is not _RUNNING)

@@ -229,7 +229,7 @@ class HandlerHost:
             return
         if not self._running:
             # A task that calls `run` may exist but not have started, so check again after it has had a turn.
-            with suppress(RuntimeError):
+            with suppress(RuntimeError):  # Without a running loop, there is no such task.
                 asyncio.get_running_loop().call_soon(self._stop_other_task, grace, asyncio.current_task())
         running = sum(runner.busy for runner in self._runners)
         if running and not self._stopped:

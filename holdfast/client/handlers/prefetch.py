@@ -9,7 +9,7 @@ _MAX_GROWTH = 4
 #: A worker that has run out of records reviews its prefetch early, after this many calls.
 _FEW_CALLS = 4
 #: After its prefetch shrinks, a worker releases surplus records at most this many times: enough for the
-#: deliveries in flight. The limit exists because brokers charge a record that is released too often.
+#: deliveries in flight. It keeps later surplus, as a record that is released too often counts as failed.
 _GIVE_BACKS = 5
 
 
@@ -57,7 +57,7 @@ class Prefetch:
         return wanted < self.size and self._resize(wanted)
 
     def _wanted(self, calls: int) -> int:
-        # Stay small at the first review and after a retry: a record may have crashed the previous worker.
+        # Stay small after a retry (see `note_retry`), and at the first review, when a retry may still come.
         if not self._was_reviewed or (self._has_seen_retry and self._handled < _MAX_RECORDS):
             return self.least
         fitting = self._at_once * int(_AHEAD * calls / max(self._seconds, 1e-9))

@@ -23,7 +23,7 @@ from holdfast.errors import HoldfastError
 
 logger = logging.getLogger(__name__)
 
-#: The timeout in seconds for the leader's answer about a suspect, and for the first wait for other calls.
+#: A suspect waits this many seconds for the leader's answer, and at first as long for other calls to end.
 PATIENCE = 10.0
 #: If some calls still run after a suspect has waited this many seconds, the idle handlers resume meanwhile.
 _QUICK = 1.0
@@ -145,7 +145,7 @@ class Solo:
                 began = self._timers.time()
                 process.hold(is_held=True)
                 try:
-                    # Other calls may never end, or take hours. So the wait times out, and doubles each time.
+                    # A call may wait for a paused handler or take hours, so the wait has a growing limit.
                     patience = PATIENCE if await self._run_alone(patience) else doubled(patience, math.inf)
                 finally:
                     process.hold(is_held=False)

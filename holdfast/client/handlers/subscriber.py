@@ -358,7 +358,7 @@ def _note_made(handler: AnyHandler) -> None:
     frame = sys._getframe(2)
     while frame.f_code.co_name != "<module>":
         if frame.f_code.co_flags & inspect.CO_OPTIMIZED or frame.f_back is None:
-            return  # The handler was created inside a function, so `include` need not warn about it.
+            return  # A function created the handler, so its caller is responsible for including it.
         frame = frame.f_back
     module = frame.f_globals.get("__name__", "")
     if module not in MADE_AT_IMPORT or MADE_AT_IMPORT[module][0] is not frame.f_code:

@@ -35,7 +35,7 @@ _STOP_SECONDS = 30.0
 _RETRY_SECONDS = 1.0
 #: The fork and the calls that wait for it check their conditions at this interval.
 _POLL_SECONDS = 0.002
-#: gRPC usually stops within this time. Only then does a forking worker search for objects that use gRPC.
+#: gRPC usually stops within this time, so a forking worker waits this long before it looks for gRPC's users.
 _USUAL_SECONDS = 0.1
 #: A fork waits for a member to rejoin for ``_REJOIN_SECONDS`` if the fork disconnected the member, and for
 #: ``_JOIN_SECONDS`` if the member was already disconnected.

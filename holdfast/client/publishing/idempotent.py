@@ -255,7 +255,7 @@ class KeyedProducer:
     async def _window(self, queue: _Queue) -> float:
         """Return the seconds for which the topic remembers keys. If it has none, fail the waiting records."""
         topic, found = queue.topic, self._lanes.topics.get(queue.topic)
-        # A failed lookup fails only the records that are already waiting. Later records get a new lookup.
+        # A failed lookup fails only the records that wait now. Later ones have time left for a new lookup.
         asking = len(queue.waiting)
         try:
             if found is None or not found.limits.idempotency_ttl_ms:

@@ -8,8 +8,8 @@ from holdfast.client.transport.backoff import longest_wait
 from holdfast.common.backoff import doubled
 from holdfast.errors import OverloadedError
 
-#: A topic's pause doubles with each refusal, from ``_FIRST`` up to ``_LONGEST``, even if the broker asks for
-#: less. Refusals are costly, because each one also fails the later requests of the stream.
+#: A topic's pause doubles with each refusal, from twice ``_FIRST`` up to ``_LONGEST``, even if the broker
+#: asks for less. Refusals are costly, because each one also fails the later requests of the stream.
 _FIRST = 0.05
 _LONGEST = 2.0
 #: If a broker asks for a pause longer than this, a quota is exceeded. With ``when_refused="fail"``, the

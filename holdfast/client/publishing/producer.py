@@ -529,7 +529,7 @@ class Producer:
                     # An overloaded broker is still the leader, so no search is needed.
                     await asyncio.sleep(max(_AGAIN_SECONDS, self._note_refusal(error.copy(), backoff)))
                 elif not isinstance(error, SchemaError):
-                    # Back off and find the leader again. A schema error needs neither step.
+                    # Back off and find the leader. After a schema error, valid records are resent at once.
                     endpoint = None
                     await asyncio.sleep(backoff.after(error))
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 #: At most this many publishes per 0.1 s start a new trace, because a span costs as much as ten publishes.
 _ROOTS = 100
-#: If over ``_FLOOD`` publishes in 0.1 s have no parent span, the limit drops to ``_ROOTS_IN_FLOOD``.
+#: After over ``_FLOOD`` publishes without a parent span in 0.1 s, ``_ROOTS_IN_FLOOD`` applies, to save CPU.
 _FLOOD, _ROOTS_IN_FLOOD = 1_000, 10
 
 

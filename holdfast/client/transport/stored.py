@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from holdfast.codec.wire_format import OpenBatch, open_batch, read_varint
 from holdfast.v1 import bus_pb2, records_pb2
 
-#: Protobuf parses a response faster than this module does if its first batch is smaller than this.
+#: Despite its copying, protobuf is faster than this module if a response's first batch is smaller than this.
 _OPEN_BYTES = 16 << 10
 
 _TEXT = 0x0A

@@ -16,7 +16,7 @@ from holdfast.web.refusals import check_limit
 
 MAX_RECORDS = 100_000
 MAX_HEADERS = 1_000_000
-#: A large body may exceed ``MAX_HEADERS``, up to one header for every this many bytes of the body.
+#: Beyond ``MAX_HEADERS``, a body may have one header per this many bytes, so `--max-body` raises the limit.
 _BYTES_PER_HEADER = 12
 #: This is far above the 64 headers of a record that brokers accept by default.
 MAX_HEADERS_OF_RECORD = 10_000
