@@ -135,14 +135,15 @@ class MonitoringCalls(Calls):
             rows=to_whole(rows, "rows"),
             age_seconds=to_wait(age, "age"),
         )
+        connection, seconds = self._connected, to_seconds(timeout, self.options.timeout)
         if report.topic and not (report.rows or report.age_seconds):
             # Tell every broker, or a broker that kept an old report would show it again after a restart.
             # If no broker takes the report, the call below retries it and raises the error.
             with suppress(HoldfastError):
-                async with self._survey(_CLEARING_SECONDS) as survey:
+                async with self._survey(min(seconds, _CLEARING_SECONDS)) as survey:
                     await survey.ask_known(Monitoring.ReportOutbox, report)
                 return
-        await self._connected.call(Monitoring.ReportOutbox, report, timeout)
+        await connection.call(Monitoring.ReportOutbox, report, seconds)
 
     async def summary(
         self,
