@@ -222,7 +222,7 @@ class FencedError(HoldfastError):
 
 
 class LeaseExpiredError(HoldfastError):
-    """The member no longer holds the record: its lease ended, or an earlier record failed."""
+    """The member's lease on the record expired, or was revoked because an earlier record failed."""
 
     reason = "LEASE_EXPIRED"
     code = "FAILED_PRECONDITION"
@@ -273,14 +273,14 @@ class TransactionRefusedError(HoldfastError):
 
 
 class RedriveLoopError(HoldfastError):
-    """A redriven record would fail again in the same way. Fix the handler, or force the redrive."""
+    """The record was redriven too often, or the redrive's target is the dead-letter topic itself."""
 
     reason = "REDRIVE_LOOP"
     code = "FAILED_PRECONDITION"
 
 
 class DuplicateKeysError(HoldfastError):
-    """Some idempotency keys are already known, so only a part of the request would be stored."""
+    """Nothing was stored, because some of the request's idempotency keys were used before and others not."""
 
     reason = "DUPLICATE_KEYS"
     code = "ALREADY_EXISTS"
@@ -322,8 +322,8 @@ class UnavailableError(HoldfastError):
 class TlsError(UnavailableError):
     """Client and brokers do not trust each other; the message says what to fix on which side.
 
-    The client raises this error only when it is opened. An open client keeps retrying, because its files may
-    be renewed.
+    The client raises this error only while it opens. An open client keeps retrying, because its certificate
+    files might be renewed.
     """
 
     reason = "TLS"

@@ -154,16 +154,16 @@ class Archive(Section, frozen=True):
     cache_mib: int = 128
     #: Maximum average speed at which the leader uploads. It also reads every upload back.
     upload_mib_per_s: int = 32
-    #: Time for which an object is kept after retention or a topic's deletion removed its last record. Backups
-    #: and lagging brokers may still read it. An erase does not wait.
+    #: Time for which the archive keeps an object whose records have all expired or whose topic was deleted,
+    #: because backups and lagging brokers might still read the object. An erase deletes without this delay.
     delete_after_ms: int = 3_600_000
 
 
 class Watchdog(Section, frozen=True):
     """What a broker does when its event loop or its engine is stuck."""
 
-    #: Time without progress after which a broker logs the stack, gives up leadership and fails its health
-    #: checks. 0 turns the watchdog off.
+    #: Time without progress after which a broker logs a stack trace, gives up leadership and fails its
+    #: health checks. 0 turns the watchdog off.
     stuck_ms: int = 10_000
     #: Time without progress after which a stuck broker exits with status 1, so that its supervisor restarts
     #: it. With 0, the broker keeps running.
@@ -201,7 +201,7 @@ class Tls(Section, frozen=True):
     #: PEM file with this broker's certificate, followed by any intermediate certificates. The broker reloads
     #: the TLS files when they change.
     cert: str = ""
-    #: PEM file with the certificate's private key. It must not be readable by every user.
+    #: PEM file with the certificate's private key. The file must not be world-readable.
     key: str = ""
     #: PEM file with the authorities that sign the certificates of clients and brokers.
     ca: str = ""
@@ -217,7 +217,7 @@ class Auth(Section, frozen=True):
 
     #: Refuse every call that has no grant.
     required: bool = False
-    #: Log the calls that `auth.required` would refuse, and serve them.
+    #: Log, but still serve, the calls that `auth.required` would refuse.
     trial: bool = False
     #: Identities that may do everything, separated by commas. No command can remove their rights.
     admins: str = ""
@@ -253,8 +253,8 @@ class Log(Section, frozen=True):
     level: Literal["debug", "info", "warning", "error"] = "info"
     #: `human` writes text, and `json` writes one object per line.
     format: Literal["human", "json"] = "human"
-    #: Maximum number of log lines per minute about single dead letters, redrives and discards. 0 turns these
-    #: lines off.
+    #: Maximum number of log lines per minute about individual dead letters, redrives and discards. 0 turns
+    #: these lines off.
     records_per_minute: int = 1_000
 
 

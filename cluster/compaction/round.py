@@ -56,7 +56,7 @@ class Round:
         self._has_tombstones = False
         self._draft = _new_draft()
         self._keys = LogCursor(*self._key, plan.clean_below, plan.old_below)
-        self._removal = LogCursor(*self._key, 0, 0)  # Its end is known when the keys are read.
+        self._removal = LogCursor(*self._key, 0, 0)  # ``_read_keys`` replaces this empty placeholder.
         #: If a draft is refused, the removal of records starts again at this offset.
         self._confirmed = 0
 

@@ -125,7 +125,7 @@ _SETTINGS = (
         "max_unacked",
         units.Count(),
         f"The maximum number of unacknowledged records per partition. Values above {MAX_UNACKED} need "
-        f"tenants or a filter, which raise the default to {MAX_UNACKED_FAR}.",
+        f"tenants or a filter. With either, the default is {MAX_UNACKED_FAR}.",
         default=DEFAULT_UNACKED,
         bounds=(1, MAX_UNACKED_FAR),
     ),
@@ -181,7 +181,7 @@ _SETTINGS = (
     Setting(
         "on_filter_error",
         units.Choice(skip=False, dead_letter=True),
-        "What happens to a record on which the filter fails.",
+        "What happens to a record if evaluating the filter raises an error.",
         default="skip",
         feature=feature_levels.FILTER_LETTERS,
         wire="dead_letter_filter_errors",

@@ -75,7 +75,7 @@ TOPIC_LIMITS = (
     Setting(
         "compact_after_ms",
         units.Age(),
-        "Keep only the latest record of each key, once that record is this old, such as 1h.",
+        "Remove a key's older records once a newer record has reached this age, such as 1h.",
         bounds=UP_TO_100_YEARS,
         zero="compaction is off",
         feature=feature_levels.COMPACTION,

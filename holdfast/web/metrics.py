@@ -15,8 +15,8 @@ DESCRIPTIONS = {
     "holdfast_console_streams_limit": "Maximum number of open streams",
     "holdfast_console_sessions": "Sessions of signed-in browsers",
     "holdfast_console_sessions_limit": "Maximum number of sessions",
-    "holdfast_console_clients": "Tokens that have a connection to the brokers",
-    "holdfast_console_clients_limit": "Maximum number of tokens with a connection",
+    "holdfast_console_clients": "Clients that the console has open, one for each token",
+    "holdfast_console_clients_limit": "Maximum number of open clients",
 }
 
 

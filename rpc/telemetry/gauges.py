@@ -257,7 +257,7 @@ GAUGES = (
     _one(
         "holdfast.erase.untracked_topics",
         "{topic}",
-        "Topics that hold copies from too many sources to track. Every erase lists them in other_topics",
+        "Topics with records copied from more topics than Holdfast tracks. Erases list them in other_topics",
         lambda g: g.untracked_topics,
     ),
     _one(
@@ -480,7 +480,7 @@ GAUGES = (
     Gauge(
         "holdfast.group.handlers.busy",
         "{record}",
-        "Records that a group's members are processing now, without prefetched records",
+        "Records that a group's members are processing now, excluding prefetched records",
         ("group",),
         lambda g: [((each.group,), each.busy) for each in g.groups.members],
     ),
@@ -511,7 +511,7 @@ GAUGES = (
     _of_lags(
         "holdfast.group.running",
         "{record}",
-        "Records of a partition that a group's members process within their declared time",
+        "Records of a partition that a group's members are processing and that are not stuck",
         lambda lag: lag.running,
     ),
     _of_lags(
@@ -612,7 +612,7 @@ GAUGES = (
     _one(
         "holdfast.archive.damaged_objects",
         "{object}",
-        "Needed objects of the archive that were found to be missing or damaged",
+        "Archive objects that the cluster needs, but found missing or damaged",
         lambda g: g.archive_damaged,
     ),
     _one(

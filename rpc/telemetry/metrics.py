@@ -135,8 +135,8 @@ def _publishing(meter: Instruments) -> dict[type, Handler]:
     rejections = meter.create_counter(
         "holdfast.rejections",
         "{call}",
-        "Calls that this broker refused, by call and reason. The call 'access' counts callers without "
-        "credentials or a grant",
+        "Calls that this broker refused, by call and reason. Callers without "
+        "credentials or a grant are counted under call=access",
     )
     shed = meter.create_counter(
         "holdfast.publish.shed",
@@ -271,12 +271,12 @@ def _deliveries(meter: Instruments) -> dict[type, Handler]:
     delivered = meter.create_counter(
         "holdfast.deliver.records",
         "{record}",
-        "Records sent to consumers, by group and topic. Replays have an empty group",
+        "Records sent to consumers, by group and topic. For replays, the group label is empty",
     )
     delivered_bytes = meter.create_counter(
         "holdfast.deliver.bytes",
         "By",
-        "Bytes sent to consumers, by group and topic. Replays have an empty group",
+        "Bytes sent to consumers, by group and topic. For replays, the group label is empty",
     )
     acked = _latency(
         meter,
@@ -287,9 +287,9 @@ def _deliveries(meter: Instruments) -> dict[type, Handler]:
         name: meter.create_counter(f"holdfast.settle.{name}", "{record}", description)
         for name, description in (
             ("acks", "Records that members acknowledged, by group"),
-            ("released", "Records that members returned without an attempt, by group"),
+            ("released", "Records that members gave back unhandled, by group"),
             ("nacks", "Failed attempts that members reported, by group"),
-            ("postponed", "Nacks that planned a retry without an error, as RetryLater does, by group"),
+            ("postponed", "Nacks that only asked for a delay, as RetryLater does, by group"),
             ("expired", "Records whose ack timeout or max_lease expired, by group"),
             ("lost", "Records that were taken back because their member died or disconnected, by group"),
             ("rejected", "Records that members rejected permanently, by group"),
@@ -496,14 +496,14 @@ def _unhandled_records(meter: Instruments) -> dict[type, Handler]:
     lost = meter.create_counter(
         "holdfast.retention.unhandled",
         "{record}",
-        "Records that retention removed before a group settled them, by group and topic. The group "
-        "_dead/TOPIC counts dead letters that nobody redrove or discarded",
+        "Records that retention removed before a group settled them, by group and topic. Removed dead "
+        "letters that nobody had redriven or discarded count under group=_dead/TOPIC",
     )
     copies = meter.create_counter(
         "holdfast.redriven.skipped",
         "{record}",
-        "Redriven copies that were skipped, by group. They were for another group, or the group "
-        "rereads their originals",
+        "Redriven copies that a group skipped, by group. Either a copy was meant for another group, or "
+        "this group reads the original again after a seek",
     )
 
     return {

@@ -26,7 +26,7 @@ A broker reads its settings from a TOML file, from variables such as `HOLDFAST_R
 
 _TOO_LARGE = "The publish gets `RECORD_TOO_LARGE`."
 _TOO_MUCH_IN_FLIGHT = (
-    "Single calls get `OVERLOADED`, and the broker pauses reading streams. Critical records may exceed the "
+    "Unary calls get `OVERLOADED`, and the broker pauses reading streams. Critical records may exceed the "
     "limit by 12.5 %, and transactions that consume records by 25 %."
 )
 

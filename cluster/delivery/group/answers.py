@@ -233,8 +233,8 @@ class ProposalOutcomes:
         state = self.state
         op = state.rebalance.ended()
         state.rebalance.changed(op)
-        # Never lower the generation: a reload may have applied this change before its answer arrived, and
-        # records may have been sent since then.
+        # The leader may have reloaded the group from storage before this answer arrived, and so may already
+        # have this generation or a later one.
         state.generation = max(state.generation, generation)
         state.topics_seen |= set(op.topics_seen)
         for lost in state.members.changed(op.join, op.leave, now):
@@ -251,6 +251,7 @@ class ProposalOutcomes:
         moved = timed_out = 0
         for change in op.owners:
             partition = state.partitions.get((change.topic_id, change.partition))
+            # Skip a handover that a reload has already applied: the new owner may hold records by now.
             if partition is not None and partition.flow.fence < generation:
                 stays = partition.owner in state.members.seats
                 moved += stays

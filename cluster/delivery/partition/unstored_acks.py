@@ -28,7 +28,7 @@ class UnstoredAcks:
     """Tracks the queues of one flow whose latest ack is not durable yet."""
 
     def __init__(self) -> None:
-        #: The flow lists here the key queues whose records the current ack settles.
+        #: ``Flow`` appends the id of each queue that the current ack frees. ``add`` then takes the list.
         self.freed: list[int] = []
         #: If true, a member waits for one of these queues, and must be woken when an ack is durable.
         self.is_awaited = False

@@ -31,8 +31,8 @@ def apply(
         bool,
         typer.Option(
             "--strict",
-            help="Reset the options and revoke the grants that an entry omits. With --check, fail on these, "
-            "and on entries that no file names.",
+            help="Reset the options and revoke the grants that an entry omits. With --check, fail if the "
+            "cluster has such options or grants, or an entry that no file names.",
         ),
     ] = False,
     names: Annotated[
@@ -40,7 +40,7 @@ def apply(
         typer.Option(
             "--names",
             metavar="PATTERN",
-            help="Export, or report as unlisted, only entries that match this pattern, such as 'shop*'.",
+            help="Limit --export, and the report of entries that no file names, to names like 'shop*'.",
         ),
     ] = None,
     export: Annotated[bool, typer.Option("--export", help="Print the cluster's set-up as TOML.")] = False,
@@ -48,8 +48,9 @@ def apply(
 ) -> Result:
     """Set up topics, groups and more from files.
 
-    The command deletes no entry. Without --strict, it keeps the options and grants that the files omit. The
-    exit status is 1 if --check fails on a difference, and 2 after any other failure.
+    The command never deletes a topic, group or other entry. Without --strict, it keeps the options and grants
+    that the files omit. The exit status is 1 if --check fails on a difference, and 2 after any other
+    failure.
 
     Example: holdfast apply bus.toml
     """

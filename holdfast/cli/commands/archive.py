@@ -40,15 +40,15 @@ def set_archive(
         bool,
         typer.Option(
             "--take-over",
-            help="Declare that the former cluster, or a copy of this one, is gone. This cluster then deletes "
-            "inherited objects that it no longer needs. Not for rehearsals.",
+            help="Declare that the other cluster that used this archive is gone for good. This cluster then "
+            "deletes inherited objects that it no longer needs. Never use this in a rehearsal.",
         ),
     ] = False,
     lost: Annotated[
         bool,
         typer.Option(
             "--lost",
-            help="Declare that the present location's files are gone for good. LOCATION may then be empty.",
+            help="Declare that the present location's files are gone, so that LOCATION need not hold them.",
         ),
     ] = False,
     yes: Yes = False,
@@ -159,7 +159,7 @@ def verify(
 ) -> Result:
     """Have a broker download and check all archived records.
 
-    The exit code is 1 if an object is missing or damaged. The timeout applies to each step of a few MiB.
+    The exit code is 1 if an object is missing or damaged. The timeout restarts after every few MiB.
     """
     report = verified(session, topic)
     return Result(

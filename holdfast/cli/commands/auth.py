@@ -37,7 +37,7 @@ Pattern = Annotated[
     typer.Argument(
         metavar="PATTERN",
         help="A topic or group name, or a pattern in quotes such as 'orders.*'. The prefix 'topic:' or "
-        "'group:' limits the grant to that kind. The grant manage '*' allows everything.",
+        "'group:' limits the grant to that kind. Granting manage on '*' allows everything.",
     ),
 ]
 
@@ -72,7 +72,7 @@ def allow_worker(
         typer.Option(
             "--dead-letter",
             metavar="TOPIC",
-            help="The dead-letter topic that the handler names, if the group is new or does not have it yet.",
+            help="The handler's dead-letter topic. Give it unless the group's definition already names it.",
         ),
     ] = "",
     publishes: Annotated[

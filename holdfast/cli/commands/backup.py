@@ -76,7 +76,7 @@ def take(
         typer.Option(
             "--full",
             help="Also copy the complete state, so that a restore need not apply the log. "
-            "Replace damaged copies of archive objects.",
+            "Also replace the backup's damaged copies of archive objects.",
         ),
     ] = False,
     every: Annotated[

@@ -88,8 +88,8 @@ def add(
 ) -> Result:
     """Add brokers that were started with `holdfast serve --join`.
 
-    A new broker first copies all data. It starts to vote when that makes the number of voters odd, so add
-    brokers in pairs. A broker of another site becomes a standby, and does not vote.
+    A new broker first copies all data. The cluster keeps the number of voters odd, so add brokers in
+    pairs. A broker of another site becomes a standby, and does not vote.
 
     The command waits up to --timeout for brokers that are still starting.
     """
@@ -155,7 +155,7 @@ def remove(
 ) -> Result:
     """Remove brokers from the cluster, one at a time.
 
-    The process of a removed broker exits. To shrink from three brokers to one, name two.
+    The process of a removed broker exits. To shrink from three brokers to one, give two IDs.
     """
     from holdfast.cli.actions.member_checks import fragile_pair, still_to_remove
 

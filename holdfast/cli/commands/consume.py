@@ -71,8 +71,8 @@ def consume(
 
     Each record is acknowledged after it is printed. The group receives unacknowledged records again.
 
-    If the group is defined, the command joins it as a member. --member, --ordering, --attempts and
-    --dead-letter define the group if it does not exist.
+    If the group has a definition, the command joins it as a member. Otherwise the command creates a
+    definition only if you pass --member, --ordering, --attempts or --dead-letter.
     """
     from holdfast.cli.actions.consuming import ConsumeRequest, MemberRequest, print_group
 

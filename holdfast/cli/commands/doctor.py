@@ -22,8 +22,8 @@ _MAX_OF_A_KIND = 50
 def doctor(session: Session) -> Result:
     """Show what needs a person now, and what to do.
 
-    The exit code is 0 without findings, 3 if there are only warnings, and 1 if there is an error or no broker
-    answers. A check that fails or is not permitted is a warning.
+    The exit code is 0 if all is well, 3 if there are only warnings, and 1 if there is an error or no broker
+    answers. A check that cannot run, or that you lack the grant for, is a warning.
     """
     from holdfast.operations.checkup import check_up
 

@@ -33,7 +33,7 @@ def export_lost(
     ],
     folder: Annotated[Path, typer.Option("--to", metavar="FOLDER", help="A new or empty folder.")],
 ) -> None:
-    """Export the records that a promotion, or a start from old snapshots, has lost.
+    """Export the records that were lost by promoting a standby or reverting to old snapshots.
 
     Run the command on a fenced broker, or on one that kept its data when the others reverted to snapshots.
     The command writes TOPIC.ndjson for `holdfast import`, and delayed/TOPIC.ndjson for records that were not

@@ -77,7 +77,7 @@ def start(
 ) -> Result:
     """Start a named replay.
 
-    Only handlers with on_replay= receive its records. Live records have priority.
+    Only handlers that set on_replay receive the replayed records. Live records have priority.
     """
     for topic in topics or ():
         check_given(topic, "--topic", "all topics of the group")

@@ -21,7 +21,7 @@ Record = Annotated[str, typer.Argument(metavar="PLACE", help="The record, such a
 
 @command()
 def retry(session: Session, name: Group, place: Record, replay: Replay = None) -> Result:
-    """Retry a waiting or parked record now, or clear a suspect."""
+    """Retry a waiting or parked record now, or stop treating a record as a suspect."""
     at = record_place(place, "PLACE")
     held_by = session.call(
         lambda bus: bus.retry_record(name, at, replay=replay, timeout=session.timeout)

@@ -29,7 +29,8 @@ def recover(
     promote: Annotated[
         bool,
         typer.Option(
-            "--promote", help="Make this standby active, and fence the lost site. Not for rehearsals."
+            "--promote",
+            help="Make this standby active, and fence the lost site. Never use this in a rehearsal.",
         ),
     ] = False,
     force: Annotated[
@@ -40,9 +41,7 @@ def recover(
     ] = False,
     skip_entry: Annotated[
         int | None,
-        typer.Option(
-            "--skip-entry", metavar="N", help="Skip the operation at log entry N that stops the brokers."
-        ),
+        typer.Option("--skip-entry", metavar="N", help="Skip the failing operation in log entry N."),
     ] = None,
     yes: Yes = False,
 ) -> Result:
@@ -50,7 +49,7 @@ def recover(
 
     The command first shows what may be lost. If several brokers survived, use the one with the longest log.
     Start the other brokers with `holdfast serve --join` on empty data directories, then add them with
-    `holdfast cluster add`. With --promote, the other standbys keep their data and follow by themselves.
+    `holdfast cluster add`. With --promote, the other standbys keep their data and rejoin automatically.
     """
     require_broker_system("a recovery")
     if promote and skip_entry is not None:

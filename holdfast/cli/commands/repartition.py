@@ -38,7 +38,7 @@ def start(
         typer.Option("--dead-letter", metavar="TOPIC", help="The topic for records that cannot be copied."),
     ] = None,
 ) -> Result:
-    """Create the new topic with the old one's settings and schema, and the route that fills it."""
+    """Create the new topic and the route that fills it. The topic inherits OLD's settings and schema."""
     from holdfast.operations.repartition.start import start
 
     check_given(new_key, "--new-key", "the same key")
@@ -82,7 +82,7 @@ def status(
         typer.Option(
             "--before",
             metavar="STEP",
-            help="Exit with 1 unless this step is safe: 'publishers' or 'deletion'.",
+            help="Exit with 1 unless this step is safe: publishers (moving them) or deletion (of OLD).",
         ),
     ] = None,
     quiet: Annotated[

@@ -59,7 +59,7 @@ def set_schedule(
     ] = None,
     headers: Headers = None,
 ) -> Result:
-    """Create or replace a schedule.
+    """Create or replace a schedule. Each time at which it publishes is a tick.
 
     Example: holdfast schedule set nightly jobs report --cron '30 2 * * *'
     """
@@ -105,19 +105,19 @@ def describe(session: Session, name: Name) -> Result:
 
 @command(app, "pause")
 def pause(session: Session, name: Name) -> Result:
-    """Stop the ticks of a schedule until it is resumed."""
+    """Stop a schedule from publishing until it is resumed."""
     return _result(session.call(lambda bus: bus.pause_schedule(name, timeout=session.timeout)))
 
 
 @command(app, "resume")
 def resume(session: Session, name: Name) -> Result:
-    """Resume a paused schedule. The ticks of the pause never fire."""
+    """Resume a paused schedule. Records that were due during the pause are never published."""
     return _result(session.call(lambda bus: bus.resume_schedule(name, timeout=session.timeout)))
 
 
 @command(app, "run")
 def run(session: Session, name: Name) -> Result:
-    """Publish a schedule's record now, in addition to its ticks."""
+    """Publish a schedule's record now, in addition to its regular times."""
     session.call(lambda bus: bus.run_schedule(name, timeout=session.timeout))
     return Result({"run": name}, f"the record of schedule {name} is due now")
 

@@ -27,7 +27,9 @@ def run(
     ] = False,
     grace: Annotated[
         float,
-        typer.Option(metavar="DURATION", parser=parse_seconds, help="How long calls may run after a signal."),
+        typer.Option(
+            metavar="DURATION", parser=parse_seconds, help="How long handlers get to finish at shutdown."
+        ),
     ] = 30.0,
     health: Annotated[
         str | None,
