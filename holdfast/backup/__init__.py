@@ -61,8 +61,8 @@ def prune(place: Location, *, keep: Duration, dry_run: bool = False) -> Pruned:
     """Remove old backup points, and the files that only they need.
 
     Args:
-        place: the backup's location. Only a directory is locked, so run no backup into an object store during
-            this call.
+        place: the backup's location. This call locks a directory against backups, but cannot lock an object
+            store. Do not back up to the store until the call returns.
         keep: how far back from the newest point a restore must stay possible.
         dry_run: only return what would be removed.
 

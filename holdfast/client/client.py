@@ -218,8 +218,8 @@ class Client(
                 record, and the client removes those that mark it as redriven.
             timestamp: the event time, as a datetime with a time zone or as microseconds since the Unix epoch.
                 The default is now.
-            timeout: the seconds to wait; the default is ``delivery_timeout``. If a shorter timeout expires,
-                the record may still be stored.
+            timeout: the seconds to wait; the default is ``delivery_timeout``. If you pass less and it
+                expires, the record may still be stored.
             idempotency_key: up to 256 bytes. If the topic has seen this key within its
                 ``idempotency_ttl_ms``, nothing is stored, and the ``Ack`` has the first record's position and
                 ``duplicate`` set. Records with idempotency keys keep their order within a topic and priority,
@@ -236,7 +236,7 @@ class Client(
 
         Raises:
             InvalidArgumentError: an argument has the wrong type, or a value has no form in JSON.
-            RecordTooLargeError: the record exceeds a limit that the client has recently read. Otherwise, the
+            RecordTooLargeError: the client knows that the record is too large. If only the brokers know, the
                 future fails instead.
             ClosedError: the client is not open.
             FailedPreconditionError: the client was opened in another event loop; nothing is stored.

@@ -59,7 +59,8 @@ class ClientOptions:
     Attributes:
         linger_ms: the maximum time that a record waits to be batched while an earlier request of its topic is
             in flight. If the topic is idle, records are sent at the end of the current turn of the event
-            loop. Small batches for more than 256 partitions wait until the earlier requests are answered.
+            loop. If over 256 partitions have pending records and no batch is full, the client waits until the
+            earlier requests are answered.
         batch_bytes: the size at which a batch is full, up to 4 MiB. A batch is also full at 4,096 records.
         max_in_flight: the maximum number of requests in flight for each topic, 1 to 8.
         max_buffered_bytes: the maximum size of unacknowledged records. Beyond it, ``publish`` and ``send``
@@ -70,8 +71,8 @@ class ClientOptions:
         when_refused: what happens to records that a broker refuses because of overload, a quota or a backlog
             limit. "wait" retries them after the delay that the broker names, until ``delivery_timeout``.
             "fail" raises ``OverloadedError`` at once, also for new records until that delay has passed.
-        retry_budget: the retries that each response adds to the client's budget, 0 to 1. Each second adds 10
-            more. If the budget is empty, a retry waits up to 5 s, so that failures do not multiply the load.
+        retry_budget: the tokens that the client earns per response, 0 to 1. It also earns 10 per second. A
+            retry costs one token, and waits for it up to 5 s, so that failures do not multiply the load.
         breaker_failures: the number of consecutive failures after which the client avoids a broker for 0.5 to
             10 s, if another broker is available. 0 turns this off.
         timeout: the default timeout of all other calls, in seconds.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class WorkerState(Enum):
-    """Says whether a worker can begin calls. If its handlers differ, the state listed last applies.
+    """Says whether a worker can begin calls. Of its handlers' states, the one listed last here applies.
 
     Attributes:
         is_live: a restart would not help, so `/healthz` answers 200.

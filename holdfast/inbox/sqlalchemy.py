@@ -104,7 +104,7 @@ class SqlAlchemyInbox(Marks):
         *,
         keep: Duration | None = None,
     ) -> int | Coroutine[Any, Any, int]:
-        """Delete the marks that are below ``floors`` and older than ``keep``. Return their number.
+        """Delete marks below the committed offsets ``floors`` and older than ``keep``. Return their number.
 
         ``keep`` defaults to the inbox's. Afterwards, ``begin`` refuses the pruned records.
 

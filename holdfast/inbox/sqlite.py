@@ -46,7 +46,8 @@ class SqliteInbox(Marks):
     def begin(self, connection: sqlite3.Connection, record: Record) -> bool:
         """Mark the record as handled in the current transaction. Return False if it was handled before.
 
-        Call ``begin`` first: after a read, a transaction cannot wait for another writer.
+        Call ``begin`` before any read. Once a transaction has read, SQLite fails instead of waiting for
+        another writer.
 
         Raises:
             MarkExpiredError: ``prune`` may have deleted the record's mark; roll the transaction back.
@@ -63,7 +64,7 @@ class SqliteInbox(Marks):
         *,
         keep: Duration | None = None,
     ) -> int:
-        """Delete the marks that are below ``floors`` and older than ``keep``. Return their number.
+        """Delete marks below the committed offsets ``floors`` and older than ``keep``. Return their number.
 
         ``keep`` defaults to the inbox's. Afterwards, ``begin`` refuses the pruned records.
 

@@ -87,10 +87,10 @@ def _in_turns(rows: Sequence[Row]) -> list[list[Row]]:
 class Relay:
     """Publishes the rows of an outbox in order, and deletes them when they are acknowledged.
 
-    You can run several relays. With PostgreSQL, only one relay publishes. A standby takes over at once after
-    an exit, 25 seconds after a machine failure, or 40 seconds after a freeze. With SQLite, the relays repeat
-    each other's work. Every topic needs ``idempotency_ttl_ms``; a row that is published again within that
-    time is not stored twice.
+    You can run several relays. With PostgreSQL, only one relay publishes. Another takes over at once if that
+    relay exits, after 25 seconds if its machine fails, or after 40 seconds if it freezes. With SQLite, the
+    relays repeat each other's work. Every topic needs ``idempotency_ttl_ms``; a row that is published again
+    within that time is not stored twice.
 
     If the brokers can never accept a record, for example because it is too large, the relay logs that and
     sets the row's column ``failed``. ``holdfast doctor`` shows such rows, and the outbox's ``resend`` sends

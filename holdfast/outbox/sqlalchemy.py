@@ -90,7 +90,8 @@ class SqlAlchemyOutbox(Rows):
     ) -> Coroutine[Any, Any, None] | None:
         """Store a record for publishing after the commit. The arguments are those of ``Client.publish``.
 
-        The call first flushes a session, as a query would, so that row locks determine the records' order.
+        The call first flushes the session, as a query would. The flush locks the rows that you changed, so
+        records about one row are published in commit order.
 
         Raises:
             InvalidArgumentError, RecordTooLargeError: the record is invalid or too large.

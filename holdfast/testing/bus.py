@@ -467,10 +467,10 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
         timestamp: Time | None = None,
         idempotency_key: Key | None = None,
     ) -> Ack:
-        """Publish one record, as ``Client.publish`` does. Without a client, a missing topic is created.
+        """Publish one record, as ``Client.publish`` does. A bus without ``client`` creates a missing topic.
 
         Args:
-            value: as in ``Client.publish``. Without a client, None is encoded as JSON null.
+            value: as in ``Client.publish``. A bus without ``client`` encodes None as JSON null.
 
         Raises:
             HoldfastError: the errors of ``Client.publish``.

@@ -19,7 +19,7 @@ _FETCH = 100
 
 
 class SyncMembership(SyncConsumer[Membership], FromThreads):
-    """Yields the records of a defined group, as an iterator; leave with ``close()`` or ``with``.
+    """Yields the records of a joined group, as an iterator; leave with ``close()`` or ``with``.
 
     An event loop in a separate thread sends the heartbeats, so a slow handler keeps its leases.
     """

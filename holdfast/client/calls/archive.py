@@ -153,8 +153,8 @@ class ArchiveCalls(Calls):
     ) -> list[DamagedObject]:
         """Repair the objects in a report of ``verify_archive`` from a backup. Return those still damaged.
 
-        The leader takes only bytes that match its checksums. Once no object is missing, it also recreates a
-        lost marker file, so check first that the location is not merely unmounted.
+        The leader takes only bytes that match its checksums. Once no object is missing, it also recreates the
+        location's marker file. Check first that the location is mounted: an unmounted one looks empty too.
 
         Args:
             backup: a directory, or the URL of an object store. The brokers need no access to it.

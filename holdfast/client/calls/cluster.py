@@ -40,7 +40,7 @@ class ClusterCalls(Calls):
     """Gives ``Client`` the calls that change the cluster."""
 
     async def found_cluster(self, *, timeout: Duration | None = None) -> bool:
-        """Form a cluster from empty brokers with ``auto_found=false``. Return False if it has a leader.
+        """Form a cluster from empty brokers with ``auto_found=false``. Return False if a leader exists.
 
         The call makes one attempt, and also works before the client is opened.
 
@@ -83,8 +83,8 @@ class ClusterCalls(Calls):
     ) -> None:
         """Add a broker that was started with ``join`` on an empty data directory.
 
-        The new broker first receives all data. It votes once that makes the number of voters odd, so add
-        brokers in pairs.
+        The new broker first receives all data. It becomes a voter only if the cluster ends up with an odd
+        number of voters, so add brokers in pairs.
 
         Args:
             client: the new broker's ``host:port`` for clients.
@@ -209,7 +209,7 @@ class ClusterCalls(Calls):
     async def rewind_clock(self, *, timeout: Duration | None = None) -> None:
         """Stamp new records with the present time again, after a leader's clock was ahead.
 
-        Stored records keep their append times. Retries that were timed by the wrong clock are due at once.
+        Stored records keep their append times. Retries scheduled while the clock was ahead are due at once.
 
         Raises:
             FailedPreconditionError: the leader's clock and this machine's differ by five minutes or more.

@@ -79,10 +79,10 @@ class MemberCalls(Calls):
             prefetch_bytes: the approximate maximum size of prefetched records. None means no limit. It has no
                 effect in an ``at_most_once`` group.
             concurrency: how many records the program handles at once. When ``max_lease`` expires, up to this
-                many records lose an attempt. After a crash, a record loses an attempt only if the member held
-                it alone. Repeated crashes make the brokers deliver fewer suspects at once.
-            call_timeout: the seconds that the program may take for a record, if more than 5 minutes. The time
-                is not enforced; it only delays reporting the record as stuck.
+                many records are charged an attempt. After a crash, a record is charged only if the member
+                held no other. Repeated crashes make the brokers deliver fewer suspects at once.
+            call_timeout: the seconds that the program needs for a record, if over 5 minutes. Brokers do not
+                enforce it; they only wait this long before reporting the record as stuck.
             member_id: 1 to 64 characters of ``[A-Za-z0-9._-]``; the default is random. A member that returns
                 with the same id gets its partitions back. If two members have the same id, the newer one
                 stays.

@@ -100,8 +100,8 @@ class ReadingCalls(Calls):
             skip_redriven: leave out the copies that redrives published; see ``Record.redriven``. With a
                 pattern, also leave out dead letters that came from the replay's other topics.
             partitions: partition numbers. The default is all partitions.
-            follow: continue with new records as they are committed. Only a following replay survives a
-                timeout of ``asyncio.wait_for(anext(records), ...)``.
+            follow: continue with new records as they are committed. Without ``follow``, a timeout of
+                ``asyncio.wait_for(anext(records), ...)`` ends the replay.
             linearizable: fail if no leader answers, instead of reading a possibly stale broker. While there
                 is a leader, every replay sees all records that were acknowledged before the call.
             time_basis: whether times are event times ("record") or append times ("append").
@@ -179,9 +179,9 @@ class ReadingCalls(Calls):
         ``on_missed`` is called instead of the warning if retention has removed records after a start time. It
         receives an upper bound of their count, and may raise an exception to end the replay.
 
-        With ``join``, records that were published one at a time also come in large batches, which is faster.
-        The records of such a batch have different append times, so read ``Batch.append_times_us``.
-        A batch then also continues past records that compaction or erase removed, so read ``Batch.offsets``.
+        With ``join=True``, the replay merges small batches into large ones, which is faster. The records of
+        such a batch have different append times, so read ``Batch.append_times_us``. A batch then also
+        continues past records that compaction or erase removed, so read ``Batch.offsets``.
 
         Raises:
             HoldfastError: the errors of ``replay``.

@@ -35,7 +35,7 @@ class NamedReplayCalls(Calls):
     ) -> ReplayInfo:
         """Redeliver old records to a group's handlers that have ``on_replay=``. Live records go first.
 
-        The replay keeps its own order, but is not ordered with live records. The call is idempotent.
+        Replayed records stay in order, but not relative to live records. The call is idempotent.
 
         Args:
             name: what handlers see as ``record.replay``.

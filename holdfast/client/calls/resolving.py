@@ -83,7 +83,7 @@ class ResolvingCalls(Calls):
         records: Iterable[RetryingRecord],
         action: Literal["retry", "dead-letter", "discard"],
     ) -> list[Resolved]:
-        """Apply ``action`` to unsettled items of ``retries``, in steps that a later error does not undo."""
+        """Apply ``action`` to ``records`` from ``retries``, skipping settled ones. The call is not atomic."""
         resolution = "RESOLUTION_" + action.upper().replace("-", "_")
         if resolution not in groups_pb2.Resolution.DESCRIPTOR.values_by_name:
             raise InvalidArgumentError(f"action is 'retry', 'dead-letter' or 'discard', not {action!r}")
@@ -99,7 +99,7 @@ class ResolvingCalls(Calls):
         return done
 
     async def skip_records(self, group: str, topic: str, partition: int, offsets: Iterable[int]) -> None:
-        """Settle records of a group without delivering them, in steps that a later error does not undo.
+        """Settle records of a group without delivering them. After an error, some may already be settled.
 
         Raises:
             AlreadySettledError: the group has settled one of the records.

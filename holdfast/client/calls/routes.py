@@ -211,7 +211,7 @@ class RouteCalls(Calls):
         last: int = 10_000,
         timeout: Duration | None = None,
     ) -> RouteTrial:
-        """Try a condition and a new key on the ``last`` records of a topic. Nothing is published.
+        """Try ``where`` and ``new_key`` on a topic's newest ``last`` records. Nothing is published.
 
         Raises:
             InvalidArgumentError: an expression is malformed.

@@ -57,8 +57,8 @@ class SchemaCalls(Calls):
     ) -> SchemaInfo:
         """Make the brokers check each new value of a topic. An unchanged schema makes no new version.
 
-        Start-up code can call this after a rollback, because setting an earlier version keeps the newer
-        version.
+        Start-up code can call this even after a rollback. If you pass an earlier version, the newer one
+        stays, unless it may refuse your records and going back is compatible.
 
         Args:
             schema: a payload type such as ``Placed | Cancelled``, or a JSON Schema as a dict.

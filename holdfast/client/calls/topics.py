@@ -157,7 +157,8 @@ class TopicCalls(Calls):
             idempotency_ttl_ms: applies to new keys. From feature level 6 on, a shorter time also applies to
                 stored keys.
             backlog: replaces the limits of all groups. An empty list removes all limits.
-            priority: brokers apply it at once, but open clients keep using the old priority's buffer.
+            priority: brokers apply it at once, but an open client may keep queueing the topic's records with
+                those of the old priority.
             archive_after_ms: with 0, no further records move, and archived records stay readable.
 
         Raises:
@@ -192,9 +193,9 @@ class TopicCalls(Calls):
     ) -> TopicInfo:
         """Replace a topic's settings, and reset omitted settings to their defaults.
 
-        This call is deprecated: ``change_topic`` takes the same arguments and keeps omitted settings. This
-        call keeps only the compaction and archive settings, and logs a warning when it clears another
-        setting.
+        This call is deprecated: ``change_topic`` takes the same arguments and keeps omitted settings.
+        ``update_topic`` keeps omitted settings only for compaction and the archive, and logs a warning when
+        it resets any other.
 
         Raises:
             UnknownTopicError: the topic does not exist.

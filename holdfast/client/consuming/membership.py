@@ -37,7 +37,7 @@ NOTHING: Awaitable[None] = _Done()
 
 
 class Membership:
-    """Yields the records of a defined group, as an async iterator. Made by ``Client.join``.
+    """Yields the records of a joined group, as an async iterator. Made by ``Client.join``.
 
     Answer each record with ``ack``, ``nack``, ``park``, ``reject`` or ``release``, in any order and from
     any task of this loop. These calls take effect even if you do not await them; ``settled()`` waits until
@@ -333,7 +333,7 @@ class Membership:
         self.link.carry_out()
 
     def resume(self, limit: int | None = None) -> None:
-        """Resume deliveries; with a ``limit``, ask for only that many records until the next call."""
+        """Resume deliveries; with a ``limit``, ask for only that many records until the next ``resume``."""
         self._core.resume(limit)
         self.link.carry_out()
 

@@ -27,10 +27,10 @@ class Breaker:
 
     Attributes:
         failures: the number of consecutive failed calls that opens the breaker. Rejected records do not
-            count. Nor do a record's retries once later records have succeeded.
+            count. A failed retry does not count if later records have succeeded.
         within: the seconds within which these failures must occur. By default, they may take any time.
         rest: the seconds until the handler gets one trial record. Each failed trial doubles the pause, up to
-            five minutes. If the failed trial was a retry, new records keep the shorter pause.
+            five minutes. If the trial record was a retry, only the pause for retries doubles.
 
     Raises:
         InvalidArgumentError: a number is out of range.

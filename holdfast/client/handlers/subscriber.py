@@ -450,8 +450,8 @@ def subscriber(
         semantics: "at_least_once", "at_most_once" or "exactly_once".
         ordering: "partition" or "key" handles the records of each partition or key one at a time, in order.
             "none" keeps no order.
-        concurrency: the maximum number of concurrent calls; the default is one. With "exactly_once", the next
-            key's or partition's call may overlap a commit, unless you pass 1 explicitly.
+        concurrency: the maximum number of concurrent calls; the default is one. With "exactly_once", a call
+            for another key or partition can begin while earlier calls commit. An explicit 1 prevents that.
         batch: the maximum number of records in one call. With this option, the handler takes lists.
         max_wait: the seconds that the first record of a batch may wait for more records.
         prefetch: the maximum number of records that the worker holds, including those in progress. The
@@ -489,12 +489,13 @@ def subscriber(
             or text such as "600/m" or "5/h".
         tenant_concurrency: the maximum number of records of one tenant that all members hold together.
         rate_limit: the maximum delivery rate of the whole group, for all members together, in the forms of
-            ``tenant_rate``. It works with and without ``fair_by``. Waiting costs no attempt.
+            ``tenant_rate``. It works with and without ``fair_by``. A record that waits uses no attempt.
         where: the group's filter, such as ``"headers.region == 'eu'"``. An empty string means no filter.
         on_filter_error: what happens to a record on which the filter fails: "skip" (default) or
             "dead_letter", which needs ``dead_letter``. None keeps the current value.
         on_unknown_type: what happens to a record whose type tag matches none of the group's handlers in this
-            worker. "reject" (default) makes it a dead letter or parks it, and "skip" acknowledges it.
+            worker. "reject" (default) makes it a dead letter, or parks it without ``dead_letter``. "skip"
+            acknowledges it.
         on_replay: "run" passes the records of named replays to the handler. If you give a function, it
             receives those records instead. With None, the worker gets no replayed records.
         on_made: called with the new handler.

@@ -14,8 +14,8 @@ class ArchiveGap:
 
     Attributes:
         end_offset: the offset after the last of these records.
-        time_us: when they were given up, in microseconds since the Unix epoch. For a gap from a restore, this
-            is the restored state's time.
+        time_us: when they were given up, in microseconds since the Unix epoch. If a restore gave them up,
+            this is the time of the restored state.
     """
 
     topic: str
@@ -60,13 +60,14 @@ class ArchiveStatus:
         unconfirmed: the brokers that have not confirmed access to the location, each with the reason. No
             record moves until every voting broker has confirmed.
         problem: why the leader's uploads or deletions fail now, or empty.
-        read_problem: a download that failed at the leader in the last minute, known damage, or empty.
+        read_problem: why a download by the leader failed in the last minute, or which damage the leader knows
+            of. Otherwise empty.
         topics: the topics that have ``archive_after_ms`` or archived records.
         expired_objects: the number of objects that are no longer needed, and that the leader will delete.
         inherited_objects: the number of unneeded objects from before a recovery, which stay until
             ``set_archive`` is called with ``take_over``.
         unknown_objects: the number of objects that the cluster does not know, as of its last listing.
-        twin: the evidence that a copy of the cluster has used the archive, or empty. The cluster then deletes
+        twin: the evidence that a twin has used the archive, or empty. With such evidence, the cluster deletes
             no object until ``set_archive`` is called with ``take_over``.
         damaged_objects: the number of needed objects that were found to be missing or damaged.
         only_deletions_fail: ``problem`` concerns only deletions.

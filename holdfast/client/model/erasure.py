@@ -16,7 +16,7 @@ class Erased:
             route targets.
         topics: the topics that the erase searched.
         unconfirmed_brokers: brokers that are down or behind. They apply the erase when they catch up.
-        hidden_topics: the number of topics missing from ``other_topics`` because you lack a grant.
+        hidden_topics: how many topics ``other_topics`` omits because you have no grant for them.
         warnings: why the archive may keep bytes of the records, such as a bucket with versioning.
     """
 

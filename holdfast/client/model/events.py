@@ -12,8 +12,9 @@ from holdfast.errors import HoldfastError
 class Assigned:
     """Reports the partitions that this member now has, and where delivery starts in each.
 
-    In a defined group, ``fences`` has the generation since which the member owns each partition, or 0 if
-    partitions have no owners. A changed fence means that another member owned the partition in between.
+    If the group has a definition, ``fences`` maps each partition to the ``generation`` in which this member
+    got it, or to 0 if partitions have no owners. If that number changes, another member owned the partition
+    in between.
     """
 
     generation: int
@@ -48,7 +49,7 @@ class Disconnected:
 
 @dataclass(frozen=True, slots=True)
 class Welcomed:
-    """Reports that the member has joined a defined group."""
+    """Reports that the member has joined a group that has a definition."""
 
     member_id: str
     note: str

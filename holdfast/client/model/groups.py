@@ -71,8 +71,9 @@ class GroupDefinition:
         start: where the group starts in the topics that exist when its first member joins: "earliest"
             (default), "latest", a datetime with a time zone, or a cut.
         max_unacked: how far delivery may run ahead of a partition's oldest unsettled record. The default is
-            50,000 records and the maximum 200,000. With ``fair_by`` or ``where``, both are 1,000,000. At
-            50,000 or more, only unsettled records count, and delivery runs at most 1,000,000 records ahead.
+            50,000 records and the maximum 200,000. With ``fair_by`` or ``where``, both are 1,000,000. A limit
+            of 50,000 or more counts only unsettled records, but delivery runs at most 1,000,000 records
+            ahead.
         max_retrying: records of a partition that wait for another attempt: 1 to
             16,384; default 4,096.
         fair_by: "key", or the name of the header that identifies a record's tenant. Tenants then take turns.
@@ -86,7 +87,7 @@ class GroupDefinition:
         on_filter_error: what happens to a record on which the filter fails: "skip" (default) or
             "dead_letter", which needs ``dead_letter``. None keeps the current value.
         rate_limit: the maximum delivery rate of the whole group, for all members together, in the forms of
-            ``tenant_rate``. It works with and without ``fair_by``. Waiting costs no attempt.
+            ``tenant_rate``. It works with and without ``fair_by``. A record that waits uses no attempt.
 
     Raises:
         InvalidArgumentError: a field has the wrong type or an unknown value.
@@ -173,7 +174,7 @@ class GroupPartition:
         settled_above: settled records above ``floor``.
         retrying: records that wait for another attempt or are parked.
         owner: the id of the partition's owner, or empty.
-        fence: the generation since which that member owns the partition.
+        fence: the group's ``generation`` in which the owner got the partition.
     """
 
     topic: str
@@ -321,7 +322,7 @@ class RecordInGroup:
         dead_letter: topic, partition and offset of its dead letter.
         taken_off: the dead letter was redriven or discarded.
         redriven_as: topic, partition and offset of the copy that a redrive appended to the same topic.
-        caveat: why a "done" record may not have been handled, or why a dead letter may lack ``redriven_as``.
+        caveat: why the group might not have handled a "done" record, or why ``redriven_as`` might be missing.
         filter_error: if the filter failed on the record, the cause and what to do.
     """
 
@@ -337,7 +338,7 @@ class RecordInGroup:
 
     @property
     def outcome(self) -> str:
-        """Return the stage. A caveat turns "done" into "filtered", "failed", "missed" or "unknown"."""
+        """Return ``stage``, but a caveat turns "done" into "filtered", "failed", "missed" or "unknown"."""
         if self.stage != "done" or self.caveat is None:
             return self.stage
         return _CERTAIN_OUTCOMES.get(self.caveat, "unknown")

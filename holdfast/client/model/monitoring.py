@@ -136,11 +136,11 @@ class StuckRecord:
     Attributes:
         key: the key's first 256 bytes. None if the record has no key, or if the caller may not consume its
             topic.
-        since: when the record first failed, or else when the member could begin it.
+        since: when the record first failed or, without a failure, when the member could start handling it.
         member: the member that holds the record, or that last failed on it. Empty after a leader change, or
             if all members have left.
         retry: the record's attempts and errors, or None if it has not failed.
-        held_up: the later records of its key or partition that it blocks. Records that the leader has not
+        held_up: how many later records of its key or partition wait for it. Records that the leader has not
             read yet are not counted.
         status: "running" within its time limit, "waiting" for a delay that its handler chose, "retrying"
             after a failure, or "stuck". Only "stuck" needs a person. Brokers before 0.8 give None.

@@ -99,7 +99,7 @@ class Record(NamedTuple, Generic[Payload_co]):
         append_time_us: when the leader appended the record. It never decreases within a partition.
         headers: (name, value) pairs; names may repeat.
         subscription: the member that acknowledges the record, or None for a record from ``replay``.
-        attempt: 1 at the first delivery to a defined group, and one more after each failure.
+        attempt: 1 at the first delivery. If the group has a definition, each failure adds one.
     """
 
     topic: str
@@ -152,7 +152,7 @@ class Record(NamedTuple, Generic[Payload_co]):
     def redelivered(self) -> bool:
         """Tell whether the record has failed before, or was possibly held by a member that crashed.
 
-        This is a hint for handlers and ``join``. It misses redeliveries after a seek or an election.
+        This is a hint for handlers and ``join``. It cannot detect redeliveries after a seek or an election.
         """
         return self.attempt > 1 or getattr(self[SUBSCRIPTION_FIELD], "follows_loss", False)
 

@@ -92,7 +92,7 @@ class Table(RowsView[_V]):
 
     @property
     def silence(self) -> float:
-        """Return the seconds since a broker's last message: below 7 while the table is current."""
+        """Return the seconds since the table heard from a broker. This stays below 7 while it is current."""
         return self._loaded().silence
 
     @property
