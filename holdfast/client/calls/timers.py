@@ -235,5 +235,5 @@ class TimerCalls(Calls):
         try:
             await self._connected.call(Schedules.DeleteSchedule, request, timeout, tries)
         except UnknownScheduleError:
-            if not tries.uncertain:  # Otherwise an earlier attempt has deleted it.
+            if not tries.uncertain:  # An earlier attempt whose answer was lost may have deleted it.
                 raise
