@@ -160,7 +160,7 @@ class _Checks:
                 async with self._turn:
                     return [(group, await call(group))]
             except (PermissionDeniedError, UnauthenticatedError, UnknownGroupError):
-                # The group was deleted, or the caller may see only its lag, which `unseen` reports.
+                # The group was deleted, or the caller lacks a grant for it. `unseen` reports missing grants.
                 return []
 
         answers = await asyncio.gather(*(self.listed(ask(group)) for group in groups))

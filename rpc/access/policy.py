@@ -194,7 +194,7 @@ class Policy:
         identity = CALLER.get().identity
         if all(self.allows(identity, need) for need in needs):
             return []
-        if self.refuses:  # Skip this wait under `auth.trial`, which must not slow down calls.
+        if self.refuses:  # Only a refusal is worth this wait; `auth.trial` must not slow down calls.
             await self._confirmation.wait()
             await self.catch_up()
         return [need for need in needs if not self.allows(identity, need)]

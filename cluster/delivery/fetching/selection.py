@@ -138,7 +138,7 @@ class Selection:
         self._judging = False
         self._end = 0  # The current flow's log ends at this offset.
         self._lease = holder.lease + 1
-        #: Limit the records of one key that are sent together to less than one slot's share of the prefetch.
+        #: At most this many records of one key are sent together: just below a slot's share of the prefetch.
         #: That leaves room for other keys, which keep the other slots busy.
         self._longest_run = (holder.credits + holder.in_flight) // holder.concurrency - 1
         self._fetched = Fetched()

@@ -12,7 +12,7 @@ from holdfast.v1 import replays_pb2 as pb
 
 #: The report omits a replay's estimated end if that is more than a hundred years away.
 _MAX_SECONDS = 100 * 365 * 86_400
-#: The report says that live records hold up a replay only once the replay is this old.
+#: Until a replay is this old, its report does not blame live records for holding it up.
 _PATIENCE_US = 30_000_000
 _SHOWN_TOPICS = 5
 

@@ -69,7 +69,7 @@ class RouteVerdict:
     """Says what one route would do with a sample record.
 
     Attributes:
-        topic: where the route reads the record: the sample's topic, or the target of another route.
+        topic: the topic from which the route reads the record. In a chain, it is the previous route's target.
         error: why the record cannot be copied, or empty.
         to: the topic that receives the copy or dead letter, or None if nothing is appended.
         key: the key of the copy.

@@ -40,7 +40,7 @@ class Remains:
 
     #: The reason why gRPC cannot work in the child. It is empty if gRPC can work.
     fault: str = ""
-    #: gRPC works in the child only if all its fork handlers ran, which is not known yet.
+    #: Whether ``check`` must still confirm that all of gRPC's fork handlers ran, as the child needs them.
     needs_handlers: bool = False
 
     def at_fork(self) -> Remains:
