@@ -19,6 +19,7 @@ import pytest
 import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
+from holdfast.cli.run import run as run_command
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.support.seeds import SEED
@@ -174,6 +175,21 @@ async def test_brokers_are_upgraded_one_by_one_and_back(
         # Clients publish at a fixed rate, so a higher bound would demand a slow upgrade.
         assert min(published.values()) > 10
         await check_replicas(cluster, published)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(180)
+def test_the_upgrade_command_warns_of_an_old_leader(tmp_path: Path, capsys) -> None:
+    with of_the_first_release(tmp_path, released.source(released.LAST_RELEASE)) as cluster:
+        command = ["cluster", "upgrade", "-e", ",".join(cluster.endpoints)]
+        leader = cluster.wait_leader()
+        assert run_command(command) == 0
+        assert not capsys.readouterr().err
+        follower = max(cluster.brokers.keys() - {leader})
+        restart(cluster, follower, None)
+        wait_until(cluster, lambda: bool(cluster.status(follower).leader_id))
+        assert run_command(command) == 0
+        assert "runs an older release" in capsys.readouterr().err
 
 
 @pytest.mark.slow
