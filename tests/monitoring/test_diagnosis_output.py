@@ -27,12 +27,12 @@ def found(bottleneck: str, **fields: object) -> GroupDiagnosis:
         (found("NO_MEMBERS"), "1,200 records wait, and the group has no members: start a worker"),
         (
             found("WORKERS", records_per_second=20, seconds_per_record=0.4),
-            "more workers would help: all are busy (8 of 8 handlers), and 1,200 records wait; 20 records are "
+            "more workers would help: all are busy (8 of 8 slots), and 1,200 records wait; 20 records are "
             "handled in a second, 400ms for each: 60 s for those that are there",
         ),
         (
             found("WORKERS", name=b"acme", held_up=900),
-            "more workers would help: all are busy (8 of 8 handlers), and 1,200 records wait, most of them "
+            "more workers would help: all are busy (8 of 8 slots), and 1,200 records wait, most of them "
             "of tenant acme",
         ),
         (

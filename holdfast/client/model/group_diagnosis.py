@@ -38,7 +38,7 @@ class GroupDiagnosis:
 
             * "none": no record waits.
             * "no members": the group has no members, or none reads the topic of ``place``.
-            * "workers": all handlers are busy.
+            * "workers": all slots are busy.
             * "partitions": with ordering by partition, each lagging partition already has its own member.
             * "key": most records wait behind earlier records of the key ``name``.
             * "tenant limit": tenants such as ``name`` have reached their limits.
@@ -50,7 +50,7 @@ class GroupDiagnosis:
             * "unknown": the broker is of a later release.
         lag: the number of unsettled records.
         waiting: the unsettled records that no handler is working on, including prefetched ones.
-        handlers: how many records all members can handle at once; ``busy`` is how many they are handling.
+        handlers: the number of slots of all members together; ``busy`` is how many of them are in use.
         records_per_second: the rate of settling over about the last half minute, or None if it is unknown.
         seconds_per_record: how long a handler works on a record, on average, or None if it is unknown.
         name: the first 64 bytes of the key or tenant that has most of the waiting records, if there is one.
@@ -201,7 +201,7 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
             return f"{waiting} {wait}, and the group has no members: start a worker"
         case "workers":
             most = f", most of them of {name}" if found.name is not None else ""
-            return f"all are busy ({found.busy:,} of {found.handlers:,} handlers), and {waiting} {wait}{most}"
+            return f"all are busy ({found.busy:,} of {found.handlers:,} slots), and {waiting} {wait}{most}"
         case "partitions":
             return (
                 f"each partition that is behind has a member to itself, and {topic}/{partition} is furthest "
@@ -225,7 +225,7 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
         case "resting":
             return f"{waiting} {wait}, but members ask for none: they are paused, or a breaker is open"
         case "delivery":
-            return f"{waiting} are on their way to free handlers; if it stays so, brokers or network are slow"
+            return f"{waiting} are on their way to free slots; if it stays so, brokers or network are slow"
     return (
         f"{waiting} {wait}; the broker is of a later release, and names a cause that this one does not know"
     )
