@@ -157,6 +157,7 @@ def test_probes_without_a_host_listen_on_both_versions_of_ip():
 @pytest.mark.slow
 @pytest.mark.parametrize("brokers_come", [True, False])
 @pytest.mark.parametrize("client", ["connect({})", "connect_sync({})", "connect_sync({}, lazy=True)"])
+@pytest.mark.not_with_secure("the worker knows only the broker's plain port")
 async def test_a_worker_waits_for_absent_brokers_and_says_why(tmp_path, client, brokers_come):
     log, (port, health) = tmp_path / "log", free_ports(2, run=4)
     client = client.format(f"'127.0.0.1:{port}', connect_timeout=0.5")

@@ -96,6 +96,7 @@ async def test_each_cause_shows_in_doctor_console_and_metrics_until_it_is_fixed(
 
 
 @pytest.mark.slow
+@pytest.mark.not_with_secure("has a secure broker of its own")
 async def test_a_topic_outside_the_relays_grants_shows_until_it_is_granted(db, tmp_path, monkeypatch):
     monkeypatch.setattr("holdfast.outbox.relay.REPORT_EVERY", 0.05)
     monkeypatch.setattr("holdfast.outbox.relay.REST", 0.2)

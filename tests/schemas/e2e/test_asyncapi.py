@@ -157,7 +157,8 @@ def test_types_of_one_name_and_recursive_types_keep_their_rules(describe):
 def test_a_cluster_is_described_with_the_rules_of_its_schemas(describe, cluster):
     document = json.loads(describe(*cluster, "--json"))
     assert yaml.safe_load(describe(*cluster)) == document
-    assert sorted(document["channels"]) == ["_drafts", "orders", "parts.eu", "parts.us", "written"]
+    channels = document["channels"].keys() - {"holdfast.audit"}  # Only a secure cluster has this topic.
+    assert sorted(channels) == ["_drafts", "orders", "parts.eu", "parts.us", "written"]
     assert reads(document) == {("audit", "parts.eu"): ["Value"], ("audit", "written"): ["written"]}
     converted, stored = validator(document, "written", "written"), jsonschema_rs.validator_for(WRITTEN)
     values = [{"title": each} for each in ("NO", "1e3", "yes")] + [{"pair": [1]}]
