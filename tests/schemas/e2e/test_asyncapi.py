@@ -154,11 +154,11 @@ def test_types_of_one_name_and_recursive_types_keep_their_rules(describe):
     assert not parts.is_valid({"name": "a", "parts": [{"name": "b", "parts": [{"name": 3}]}]})
 
 
-def test_a_cluster_is_described_with_the_rules_of_its_schemas(describe, cluster):
+def test_a_cluster_is_described_with_the_rules_of_its_schemas(describe, cluster, pytestconfig):
     document = json.loads(describe(*cluster, "--json"))
     assert yaml.safe_load(describe(*cluster)) == document
-    channels = document["channels"].keys() - {"holdfast.audit"}  # Only a secure cluster has this topic.
-    assert sorted(channels) == ["_drafts", "orders", "parts.eu", "parts.us", "written"]
+    audit = ["holdfast.audit"] if pytestconfig.getoption("--secure") else []
+    assert sorted(document["channels"]) == ["_drafts", *audit, "orders", "parts.eu", "parts.us", "written"]
     assert reads(document) == {("audit", "parts.eu"): ["Value"], ("audit", "written"): ["written"]}
     converted, stored = validator(document, "written", "written"), jsonschema_rs.validator_for(WRITTEN)
     values = [{"title": each} for each in ("NO", "1e3", "yes")] + [{"pair": [1]}]
