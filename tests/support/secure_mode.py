@@ -16,7 +16,6 @@ from typing import Any
 import msgspec
 import pytest
 
-import holdfast
 from holdfast.chaos.security import ADMIN, Security, all_secure
 from holdfast.rpc.node.caller import Port
 from holdfast.rpc.process.broker import Broker
@@ -60,7 +59,7 @@ def skip(config: pytest.Config, items: list[pytest.Item]) -> None:
 def _secure_this_process(security: Security) -> None:
     """Change the brokers that tests start themselves as ``LocalCluster`` does with those it starts."""
     embedded = import_module("holdfast.testing.embedded")  # the package has a function of this name
-    plain_init, plain_connect = Broker.__init__, embedded.connect
+    plain_init = Broker.__init__
 
     def init(self: Broker, settings: Settings, **more: Any) -> None:
         tls = Tls(**security.broker_files(settings.node_id), only=True)
@@ -70,10 +69,7 @@ def _secure_this_process(security: Security) -> None:
     def client_address(self: Broker) -> str:
         return self.address_of(Port.CERTIFICATE)
 
-    def connect(address: str, **options: Any) -> holdfast.Client:
-        # Embedded brokers keep their clients away from the environment, where the certificate is.
-        return plain_connect(address, **options | {"context": None})
-
     Broker.__init__ = init  # type: ignore[method-assign]
     Broker.client_address = property(client_address)  # type: ignore[method-assign,assignment]
-    embedded.connect = connect
+    # Embedded brokers keep their clients away from the environment, where the certificate is.
+    embedded._ALONE["context"] = None
