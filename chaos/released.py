@@ -26,8 +26,10 @@ FIFTH_LEVEL = "9168d8a7"
 SIXTH_LEVEL = "3838263c"
 #: Release 0.7, whose newest feature level is 7: its clients, wire and data are kept working.
 SEVENTH_LEVEL = "7b39e066"
+#: Release 0.8, whose newest feature level is 8: its clients, wire and data are kept working.
+EIGHTH_LEVEL = "c0dd8219"
 #: The release that benchmarks and `buf breaking` compare this checkout with.
-LAST_RELEASE = SEVENTH_LEVEL
+LAST_RELEASE = EIGHTH_LEVEL
 #: For each earlier feature level, a commit whose newest level it is.
 OF_LEVEL = {
     1: FIRST_RELEASE,
@@ -37,6 +39,7 @@ OF_LEVEL = {
     5: FIFTH_LEVEL,
     6: SIXTH_LEVEL,
     7: SEVENTH_LEVEL,
+    8: EIGHTH_LEVEL,
 }
 
 _ROOT = Path(__file__).resolve().parents[1]
