@@ -112,6 +112,7 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
     6: _WIDE,
     7: _WIDE,
     8: _WIDE,
+    9: _WIDE,
 }
 
 

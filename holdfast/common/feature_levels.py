@@ -10,7 +10,7 @@ from typing import NamedTuple
 from holdfast.errors import FailedPreconditionError
 
 #: The first release that knows each level.
-RELEASES = {level: f"0.{level}.0" for level in range(1, 9)}
+RELEASES = {level: f"0.{level}.0" for level in range(1, 10)}
 
 
 class Feature(NamedTuple):
