@@ -112,6 +112,7 @@ if TYPE_CHECKING:
     from holdfast.client.options import ClientOptions
     from holdfast.client.publishing.transaction import Transaction, TransactionResult
     from holdfast.client.tables.table import Table
+    from holdfast.common.group_position import GroupPosition
     from holdfast.common.worker_states import WorkerState, WorkerStatus
     from holdfast.conditions import Condition
     from holdfast.errors import HoldfastError
@@ -125,6 +126,7 @@ _HOMES = {
     "client.model.compaction": ("CompactionProgress",),
     "client.model.bookmark": ("Bookmark",),
     "client.model.cut": ("Cut",),
+    "common.group_position": ("GroupPosition",),
     "client.tables.table": ("Table",),
     "client.blocking.table": ("SyncTable",),
     "client.blocking.timed": ("TimedIterator",),
@@ -266,6 +268,7 @@ __all__ = [
     "GroupInfo",
     "GroupMember",
     "GroupPartition",
+    "GroupPosition",
     "GroupSummary",
     "Handler",
     "HoldfastError",

@@ -13,6 +13,7 @@ from holdfast import Client, Cut, GroupDefinition, GroupInfo, errors
 from holdfast.apply.kind import Change, Entries, Kind
 from holdfast.apply.toml_text import Keys, Table
 from holdfast.apply.units import Flag
+from holdfast.common.group_position import is_group_position
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.settings.group_rules import check_together, unacked_limits, with_changes
 from holdfast.settings.groups import GROUP_SETTINGS
@@ -140,7 +141,7 @@ class Groups(Kind):
 
     def resolve(self, key: str, table: Table, folder: Path) -> Table:
         text = str(table[key])
-        if key == "start" and (is_relative(text) or "cut:" in text):
+        if key == "start" and (is_relative(text) or "cut:" in text or is_group_position(text)):
             raise ValueError(
                 "a file needs earliest, latest or a date; `holdfast group seek` takes the others"
             )

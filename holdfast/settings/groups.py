@@ -117,7 +117,7 @@ _SETTINGS = (
     Setting(
         "start",
         units.Start(),
-        "Where the group starts: earliest, latest, a cut or a time.",
+        "Where the group starts: earliest, latest, a cut, a time or a group's position.",
         default="earliest",
         loss=losses.EARLIER,
     ),

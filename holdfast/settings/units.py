@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from holdfast.common.group_position import is_group_position
 from holdfast.text.durations import human_duration, parse_duration_us
 from holdfast.text.positions import is_relative, parse_position
 from holdfast.text.sizes import parse_size
@@ -233,11 +234,13 @@ class Filter(Unit):
 
 
 class Start(Unit):
-    """Converts any position but an offset. Cuts and relative times stay text, which the client resolves."""
+    """Converts any position but an offset. The client resolves what stays text, such as a cut."""
 
     metavar = "POSITION"
 
     def parse(self, text: str) -> Any:
+        if is_group_position(text):
+            return text.strip()
         kind, number = parse_position(text, now_us=0)
         if kind == "offset":
             raise ValueError(

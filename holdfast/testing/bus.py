@@ -59,6 +59,7 @@ from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
 from holdfast.client.transport.survey import Survey
 from holdfast.cluster.group_definition import sources_of
+from holdfast.common.group_position import GroupPosition
 from holdfast.common.tasks import cancel
 from holdfast.errors import ClosedError, HoldfastError, InternalError, InvalidArgumentError
 from holdfast.outbox.relay import Relay
@@ -507,6 +508,10 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
     async def cut(self) -> Cut:
         """Name the present moment in all topics, as ``Client.cut`` does."""
         return await self._client.cut()
+
+    async def group_position(self, name: str) -> GroupPosition:
+        """Return a group's position, as ``Client.group_position`` does."""
+        return await self._client.group_position(name)
 
     def transaction(self, *, timeout: Duration | None = None) -> Transaction:
         """Begin a transaction that publishes and settles records atomically, like ``Client.transaction``."""

@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
+from holdfast.common.group_position import is_group_position
 from holdfast.text.durations import DAY_US, relative_us
 from holdfast.text.time_text import NotATimeError, missing_zone, parse_time
 
+ONLY_FOR_GROUPS = (
+    "a group's position serves only to seek a group, to create one, or for a named replay; "
+    "use a cut or a time here"
+)
 _DAYS = {"yesterday": -1, "today": 0, "tomorrow": 1}
 
 
@@ -35,6 +40,8 @@ def parse_position(text: str, now_us: int) -> Position:
         return Position("latest")
     if word.startswith("cut:"):
         return Position("cut")
+    if is_group_position(word):
+        raise ValueError(ONLY_FOR_GROUPS)
     if word.isascii() and word.isdigit():
         if len(word.lstrip("0")) > 19 or int(word) >= 1 << 63:
             raise ValueError(f"{text[:60]!r} is too large for an offset")

@@ -124,7 +124,7 @@ BOTTLENECK_FAILING: Bottleneck
 BOTTLENECK_RATE_LIMIT: Bottleneck
 
 class Group(_message.Message):
-    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics")
+    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics", "position", "warnings")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -138,6 +138,8 @@ class Group(_message.Message):
     REDELIVERIES_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     DROPPED_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: _bus_pb2.GroupDefinition
     generation: int
@@ -151,7 +153,9 @@ class Group(_message.Message):
     redeliveries: _containers.RepeatedCompositeFieldContainer[Redeliveries]
     revision: int
     dropped_topics: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ..., missed_records: _Optional[_Union[MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ...) -> None: ...
+    position: str
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ..., missed_records: _Optional[_Union[MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ..., position: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Redeliveries(_message.Message):
     __slots__ = ("cause", "count", "last_at_us")
@@ -218,22 +222,26 @@ class GroupPartition(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ..., settled_above: _Optional[int] = ..., retrying: _Optional[int] = ..., owner: _Optional[str] = ..., fence: _Optional[int] = ...) -> None: ...
 
 class PutGroupRequest(_message.Message):
-    __slots__ = ("name", "definition", "create_only", "replaces")
+    __slots__ = ("name", "definition", "create_only", "replaces", "start_position")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CREATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
+    START_POSITION_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: _bus_pb2.GroupDefinition
     create_only: bool
     replaces: int
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., replaces: _Optional[int] = ...) -> None: ...
+    start_position: str
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., replaces: _Optional[int] = ..., start_position: _Optional[str] = ...) -> None: ...
 
 class GetGroupRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "with_position")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    WITH_POSITION_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    with_position: bool
+    def __init__(self, name: _Optional[str] = ..., with_position: bool = ...) -> None: ...
 
 class ListGroupsRequest(_message.Message):
     __slots__ = ("after", "limit")
@@ -252,16 +260,18 @@ class ListGroupsResponse(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., next: _Optional[str] = ...) -> None: ...
 
 class SeekGroupRequest(_message.Message):
-    __slots__ = ("name", "topic", "partitions", "to")
+    __slots__ = ("name", "topic", "partitions", "to", "to_position")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
+    TO_POSITION_FIELD_NUMBER: _ClassVar[int]
     name: str
     topic: str
     partitions: _containers.RepeatedScalarFieldContainer[int]
     to: _bus_pb2.Position
-    def __init__(self, name: _Optional[str] = ..., topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., to: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ...) -> None: ...
+    to_position: str
+    def __init__(self, name: _Optional[str] = ..., topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., to: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., to_position: _Optional[str] = ...) -> None: ...
 
 class DeleteGroupRequest(_message.Message):
     __slots__ = ("name",)

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from holdfast.v1 import bus_pb2 as holdfast_dot_v1_dot_bus__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19holdfast/v1/replays.proto\x12\x0bholdfast.v1\x1a\x15holdfast/v1/bus.proto\"\xc4\x01\n\x10ReplayDefinition\x12\r\n\x05group\x18\x01 \x01(\t\x12$\n\x05start\x18\x02 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\"\n\x03\x65nd\x18\x03 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\x0e\n\x06topics\x18\x04 \x03(\t\x12\r\n\x05where\x18\x05 \x01(\t\x12\x0c\n\x04rate\x18\x06 \x01(\x01\x12*\n\ntime_basis\x18\x07 \x01(\x0e\x32\x16.holdfast.v1.TimeBasis\"\xca\x02\n\x0bNamedReplay\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.holdfast.v1.ReplayDefinition\x12\'\n\x05state\x18\x03 \x01(\x0e\x32\x18.holdfast.v1.ReplayState\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x0f\n\x07members\x18\x05 \x01(\r\x12\r\n\x05total\x18\x06 \x01(\x04\x12\x0c\n\x04\x64one\x18\x07 \x01(\x04\x12\x0e\n\x06missed\x18\x08 \x01(\x04\x12\x10\n\x08retrying\x18\t \x01(\x04\x12\x17\n\x0f\x65xpected_end_us\x18\n \x01(\x03\x12\x12\n\nstarted_by\x18\x0b \x01(\t\x12\x15\n\rstarted_at_us\x18\x0c \x01(\x03\x12-\n\x08outcomes\x18\r \x01(\x0b\x32\x1b.holdfast.v1.ReplayOutcomes\"T\n\x0eReplayOutcomes\x12\x0f\n\x07handled\x18\x01 \x01(\x04\x12\x10\n\x08\x66iltered\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x65\x61\x64\x18\x03 \x01(\x04\x12\x11\n\tunsettled\x18\x04 \x01(\x04\"U\n\x12StartReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.holdfast.v1.ReplayDefinition\"?\n\x13StartReplayResponse\x12(\n\x06replay\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.NamedReplay\" \n\x10GetReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"=\n\x11GetReplayResponse\x12(\n\x06replay\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.NamedReplay\"2\n\x12ListReplaysRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\x12\r\n\x05group\x18\x02 \x01(\t\"N\n\x13ListReplaysResponse\x12)\n\x07replays\x18\x01 \x03(\x0b\x32\x18.holdfast.v1.NamedReplay\x12\x0c\n\x04next\x18\x02 \x01(\t\"\"\n\x12PauseReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"?\n\x13PauseReplayResponse\x12(\n\x06replay\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.NamedReplay\"?\n\x13ResumeReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\x04rate\x18\x02 \x01(\x01H\x00\x88\x01\x01\x42\x07\n\x05_rate\"@\n\x14ResumeReplayResponse\x12(\n\x06replay\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.NamedReplay\"#\n\x13\x43\x61ncelReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x16\n\x14\x43\x61ncelReplayResponse*u\n\x0bReplayState\x12\x1c\n\x18REPLAY_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14REPLAY_STATE_RUNNING\x10\x01\x12\x17\n\x13REPLAY_STATE_PAUSED\x10\x02\x12\x15\n\x11REPLAY_STATE_DONE\x10\x03\x32\xf5\x03\n\x07Replays\x12P\n\x0bStartReplay\x12\x1f.holdfast.v1.StartReplayRequest\x1a .holdfast.v1.StartReplayResponse\x12J\n\tGetReplay\x12\x1d.holdfast.v1.GetReplayRequest\x1a\x1e.holdfast.v1.GetReplayResponse\x12P\n\x0bListReplays\x12\x1f.holdfast.v1.ListReplaysRequest\x1a .holdfast.v1.ListReplaysResponse\x12P\n\x0bPauseReplay\x12\x1f.holdfast.v1.PauseReplayRequest\x1a .holdfast.v1.PauseReplayResponse\x12S\n\x0cResumeReplay\x12 .holdfast.v1.ResumeReplayRequest\x1a!.holdfast.v1.ResumeReplayResponse\x12S\n\x0c\x43\x61ncelReplay\x12 .holdfast.v1.CancelReplayRequest\x1a!.holdfast.v1.CancelReplayResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19holdfast/v1/replays.proto\x12\x0bholdfast.v1\x1a\x15holdfast/v1/bus.proto\"\xc4\x01\n\x10ReplayDefinition\x12\r\n\x05group\x18\x01 \x01(\t\x12$\n\x05start\x18\x02 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\"\n\x03\x65nd\x18\x03 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\x0e\n\x06topics\x18\x04 \x03(\t\x12\r\n\x05where\x18\x05 \x01(\t\x12\x0c\n\x04rate\x18\x06 \x01(\x01\x12*\n\ntime_basis\x18\x07 \x01(\x0e\x32\x16.holdfast.v1.TimeBasis\"\xca\x02\n\x0bNamedReplay\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.holdfast.v1.ReplayDefinition\x12\'\n\x05state\x18\x03 \x01(\x0e\x32\x18.holdfast.v1.ReplayState\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x0f\n\x07members\x18\x05 \x01(\r\x12\r\n\x05total\x18\x06 \x01(\x04\x12\x0c\n\x04\x64one\x18\x07 \x01(\x04\x12\x0e\n\x06missed\x18\x08 \x01(\x04\x12\x10\n\x08retrying\x18\t \x01(\x04\x12\x17\n\x0f\x65xpected_end_us\x18\n \x01(\x03\x12\x12\n\nstarted_by\x18\x0b \x01(\t\x12\x15\n\rstarted_at_us\x18\x0c \x01(\x03\x12-\n\x08outcomes\x18\r \x01(\x0b\x32\x1b.holdfast.v1.ReplayOutcomes\"T\n\x0eReplayOutcomes\x12\x0f\n\x07handled\x18\x01 \x01(\x04\x12\x10\n\x08\x66iltered\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x65\x61\x64\x18\x03 \x01(\x04\x12\x11\n\tunsettled\x18\x04 \x01(\x04\"\x83\x01\n\x12StartReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x31\n\ndefinition\x18\x02 \x01(\x0b\x32\x1d.holdfast.v1.ReplayDefinition\x12\x16\n\x0estart_position\x18\x03 \x01(\t\x12\x14\n\x0c\x65nd_position\x18\x04 \x01(\t\"Q\n\x13StartReplayResponse\x12(\n\x06replay\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.NamedReplay\x12\x10\n\x08warnings\x18\x02 \x03(\t\" \n\x10GetReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"=\n\x11GetReplayResponse\x12(\n\x06replay\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.NamedReplay\"2\n\x12ListReplaysRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\x12\r\n\x05group\x18\x02 \x01(\t\"N\n\x13ListReplaysResponse\x12)\n\x07replays\x18\x01 \x03(\x0b\x32\x18.holdfast.v1.NamedReplay\x12\x0c\n\x04next\x18\x02 \x01(\t\"\"\n\x12PauseReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"?\n\x13PauseReplayResponse\x12(\n\x06replay\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.NamedReplay\"?\n\x13ResumeReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\x04rate\x18\x02 \x01(\x01H\x00\x88\x01\x01\x42\x07\n\x05_rate\"@\n\x14ResumeReplayResponse\x12(\n\x06replay\x18\x01 \x01(\x0b\x32\x18.holdfast.v1.NamedReplay\"#\n\x13\x43\x61ncelReplayRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x16\n\x14\x43\x61ncelReplayResponse*u\n\x0bReplayState\x12\x1c\n\x18REPLAY_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14REPLAY_STATE_RUNNING\x10\x01\x12\x17\n\x13REPLAY_STATE_PAUSED\x10\x02\x12\x15\n\x11REPLAY_STATE_DONE\x10\x03\x32\xf5\x03\n\x07Replays\x12P\n\x0bStartReplay\x12\x1f.holdfast.v1.StartReplayRequest\x1a .holdfast.v1.StartReplayResponse\x12J\n\tGetReplay\x12\x1d.holdfast.v1.GetReplayRequest\x1a\x1e.holdfast.v1.GetReplayResponse\x12P\n\x0bListReplays\x12\x1f.holdfast.v1.ListReplaysRequest\x1a .holdfast.v1.ListReplaysResponse\x12P\n\x0bPauseReplay\x12\x1f.holdfast.v1.PauseReplayRequest\x1a .holdfast.v1.PauseReplayResponse\x12S\n\x0cResumeReplay\x12 .holdfast.v1.ResumeReplayRequest\x1a!.holdfast.v1.ResumeReplayResponse\x12S\n\x0c\x43\x61ncelReplay\x12 .holdfast.v1.CancelReplayRequest\x1a!.holdfast.v1.CancelReplayResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,38 +33,38 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'holdfast.v1.replays_pb2', _
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013holdfast.v1P\001Z\026holdfast/v1;holdfastv1'
-  _globals['_REPLAYSTATE']._serialized_start=1357
-  _globals['_REPLAYSTATE']._serialized_end=1474
+  _globals['_REPLAYSTATE']._serialized_start=1422
+  _globals['_REPLAYSTATE']._serialized_end=1539
   _globals['_REPLAYDEFINITION']._serialized_start=66
   _globals['_REPLAYDEFINITION']._serialized_end=262
   _globals['_NAMEDREPLAY']._serialized_start=265
   _globals['_NAMEDREPLAY']._serialized_end=595
   _globals['_REPLAYOUTCOMES']._serialized_start=597
   _globals['_REPLAYOUTCOMES']._serialized_end=681
-  _globals['_STARTREPLAYREQUEST']._serialized_start=683
-  _globals['_STARTREPLAYREQUEST']._serialized_end=768
-  _globals['_STARTREPLAYRESPONSE']._serialized_start=770
-  _globals['_STARTREPLAYRESPONSE']._serialized_end=833
-  _globals['_GETREPLAYREQUEST']._serialized_start=835
-  _globals['_GETREPLAYREQUEST']._serialized_end=867
-  _globals['_GETREPLAYRESPONSE']._serialized_start=869
-  _globals['_GETREPLAYRESPONSE']._serialized_end=930
-  _globals['_LISTREPLAYSREQUEST']._serialized_start=932
-  _globals['_LISTREPLAYSREQUEST']._serialized_end=982
-  _globals['_LISTREPLAYSRESPONSE']._serialized_start=984
-  _globals['_LISTREPLAYSRESPONSE']._serialized_end=1062
-  _globals['_PAUSEREPLAYREQUEST']._serialized_start=1064
-  _globals['_PAUSEREPLAYREQUEST']._serialized_end=1098
-  _globals['_PAUSEREPLAYRESPONSE']._serialized_start=1100
-  _globals['_PAUSEREPLAYRESPONSE']._serialized_end=1163
-  _globals['_RESUMEREPLAYREQUEST']._serialized_start=1165
-  _globals['_RESUMEREPLAYREQUEST']._serialized_end=1228
-  _globals['_RESUMEREPLAYRESPONSE']._serialized_start=1230
-  _globals['_RESUMEREPLAYRESPONSE']._serialized_end=1294
-  _globals['_CANCELREPLAYREQUEST']._serialized_start=1296
-  _globals['_CANCELREPLAYREQUEST']._serialized_end=1331
-  _globals['_CANCELREPLAYRESPONSE']._serialized_start=1333
-  _globals['_CANCELREPLAYRESPONSE']._serialized_end=1355
-  _globals['_REPLAYS']._serialized_start=1477
-  _globals['_REPLAYS']._serialized_end=1978
+  _globals['_STARTREPLAYREQUEST']._serialized_start=684
+  _globals['_STARTREPLAYREQUEST']._serialized_end=815
+  _globals['_STARTREPLAYRESPONSE']._serialized_start=817
+  _globals['_STARTREPLAYRESPONSE']._serialized_end=898
+  _globals['_GETREPLAYREQUEST']._serialized_start=900
+  _globals['_GETREPLAYREQUEST']._serialized_end=932
+  _globals['_GETREPLAYRESPONSE']._serialized_start=934
+  _globals['_GETREPLAYRESPONSE']._serialized_end=995
+  _globals['_LISTREPLAYSREQUEST']._serialized_start=997
+  _globals['_LISTREPLAYSREQUEST']._serialized_end=1047
+  _globals['_LISTREPLAYSRESPONSE']._serialized_start=1049
+  _globals['_LISTREPLAYSRESPONSE']._serialized_end=1127
+  _globals['_PAUSEREPLAYREQUEST']._serialized_start=1129
+  _globals['_PAUSEREPLAYREQUEST']._serialized_end=1163
+  _globals['_PAUSEREPLAYRESPONSE']._serialized_start=1165
+  _globals['_PAUSEREPLAYRESPONSE']._serialized_end=1228
+  _globals['_RESUMEREPLAYREQUEST']._serialized_start=1230
+  _globals['_RESUMEREPLAYREQUEST']._serialized_end=1293
+  _globals['_RESUMEREPLAYRESPONSE']._serialized_start=1295
+  _globals['_RESUMEREPLAYRESPONSE']._serialized_end=1359
+  _globals['_CANCELREPLAYREQUEST']._serialized_start=1361
+  _globals['_CANCELREPLAYREQUEST']._serialized_end=1396
+  _globals['_CANCELREPLAYRESPONSE']._serialized_start=1398
+  _globals['_CANCELREPLAYRESPONSE']._serialized_end=1420
+  _globals['_REPLAYS']._serialized_start=1542
+  _globals['_REPLAYS']._serialized_end=2043
 # @@protoc_insertion_point(module_scope)

@@ -79,18 +79,24 @@ class ReplayOutcomes(_message.Message):
     def __init__(self, handled: _Optional[int] = ..., filtered: _Optional[int] = ..., dead: _Optional[int] = ..., unsettled: _Optional[int] = ...) -> None: ...
 
 class StartReplayRequest(_message.Message):
-    __slots__ = ("name", "definition")
+    __slots__ = ("name", "definition", "start_position", "end_position")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    START_POSITION_FIELD_NUMBER: _ClassVar[int]
+    END_POSITION_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: ReplayDefinition
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[ReplayDefinition, _Mapping]] = ...) -> None: ...
+    start_position: str
+    end_position: str
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[ReplayDefinition, _Mapping]] = ..., start_position: _Optional[str] = ..., end_position: _Optional[str] = ...) -> None: ...
 
 class StartReplayResponse(_message.Message):
-    __slots__ = ("replay",)
+    __slots__ = ("replay", "warnings")
     REPLAY_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     replay: NamedReplay
-    def __init__(self, replay: _Optional[_Union[NamedReplay, _Mapping]] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, replay: _Optional[_Union[NamedReplay, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GetReplayRequest(_message.Message):
     __slots__ = ("name",)

@@ -58,6 +58,7 @@ async def groups(test, bus):
     await bus.put_group("g", definition)
     assert (await bus.group("g")).name in [group.name for group in await bus.groups()]
     await bus.seek_group("g", "t", "earliest")
+    await bus.seek_group("g", None, await bus.group_position("g"))
     assert await bus.lag("g")
     async with bus.join("g") as member:
         assert (await anext(aiter(member))).value == b"0"

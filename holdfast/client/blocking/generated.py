@@ -49,6 +49,7 @@ from holdfast.client.model.schemas import SchemaInfo, SchemaReport
 from holdfast.client.model.timers import Delayed, Missed, ScheduleInfo
 from holdfast.client.model.times import Duration, Milliseconds, Time
 from holdfast.client.model.types import Batch, ClusterInfo, PartitionDigest, TopicInfo
+from holdfast.common.group_position import GroupPosition
 from holdfast.common.identities import Action
 from holdfast.conditions import Condition
 from holdfast.errors import HoldfastError
@@ -750,6 +751,17 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.group(name, timeout=timeout))
 
+    def group_position(self, name: str, *, timeout: Duration | None = None) -> GroupPosition:
+        """Return a group's position, which ``seek_group``, ``start_replay`` and a group's ``start`` accept.
+
+        A group that returns to the position misses no record that it had not settled before this call.
+
+        Raises:
+            UnknownGroupError: the group does not exist.
+            FailedPreconditionError: the cluster runs release 0.8 or earlier.
+        """
+        return self._inner.run(self._client.group_position(name, timeout=timeout))
+
     def groups(self, *, timeout: Duration | None = None) -> list[GroupInfo]:
         """List all groups by name, without their members and partitions.
 
@@ -1281,7 +1293,7 @@ class BlockingCalls:
         self,
         name: str,
         topic: str | None,
-        to: PositionInput,
+        to: PositionInput | GroupPosition,
         *,
         partitions: Collection[int] = (),
         timeout: Duration | None = None,
@@ -1292,8 +1304,8 @@ class BlockingCalls:
 
         Args:
             topic: the topic's name. None means all topics of the group.
-            to: "earliest", "latest", a cut, a datetime with a time zone, a time ago, an offset, or offsets by
-                partition. With offsets by partition, only those partitions move.
+            to: "earliest", "latest", a ``GroupPosition``, a cut, a datetime with a time zone, a time ago, an
+                offset, or offsets by partition. With offsets by partition, only those partitions move.
             partitions: partition numbers. The default is all partitions.
 
         Raises:
@@ -1540,8 +1552,8 @@ class BlockingCalls:
         name: str,
         group: str,
         *,
-        start: PositionInput,
-        end: PositionInput | None = None,
+        start: PositionInput | GroupPosition,
+        end: PositionInput | GroupPosition | None = None,
         topics: str | Sequence[str] | None = None,
         where: str | Condition | None = None,
         rate: float | None = None,
@@ -1554,7 +1566,8 @@ class BlockingCalls:
 
         Args:
             name: what handlers see as ``record.replay``.
-            start: "earliest", a time, how long ago, a cut, or offsets if there is a single topic.
+            start: "earliest", a time, how long ago, a cut, a ``GroupPosition``, or offsets if there is a
+                single topic.
             end: the exclusive end. The default and maximum is the group's current position.
             topics: names or patterns. None means all topics of the group.
             where: a condition that records must match, besides the group's own filter.

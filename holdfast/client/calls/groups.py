@@ -29,6 +29,8 @@ from holdfast.client.model.positions import PositionInput, to_partitions, to_pos
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.feature_level import check_filter_level
+from holdfast.client.transport.group_positions import log_warnings, position_field, read_position
+from holdfast.common.group_position import GroupPosition
 from holdfast.common.snapshots import snapshot
 from holdfast.common.time_window import missed_in_words
 from holdfast.errors import InvalidArgumentError, UnknownGroupError
@@ -96,6 +98,17 @@ class GroupCalls(Calls):
         request = groups_pb2.GetGroupRequest(name=name)
         return from_group(await self._connected.call(Groups.GetGroup, request, timeout))
 
+    async def group_position(self, name: str, *, timeout: Duration | None = None) -> GroupPosition:
+        """Return a group's position, which ``seek_group``, ``start_replay`` and a group's ``start`` accept.
+
+        A group that returns to the position misses no record that it had not settled before this call.
+
+        Raises:
+            UnknownGroupError: the group does not exist.
+            FailedPreconditionError: the cluster runs release 0.8 or earlier.
+        """
+        return await read_position(self._connected, name, timeout)
+
     async def groups(self, *, timeout: Duration | None = None) -> list[GroupInfo]:
         """List all groups by name, without their members and partitions.
 
@@ -116,7 +129,7 @@ class GroupCalls(Calls):
         self,
         name: str,
         topic: str | None,
-        to: PositionInput,
+        to: PositionInput | GroupPosition,
         *,
         partitions: Collection[int] = (),
         timeout: Duration | None = None,
@@ -127,8 +140,8 @@ class GroupCalls(Calls):
 
         Args:
             topic: the topic's name. None means all topics of the group.
-            to: "earliest", "latest", a cut, a datetime with a time zone, a time ago, an offset, or offsets by
-                partition. With offsets by partition, only those partitions move.
+            to: "earliest", "latest", a ``GroupPosition``, a cut, a datetime with a time zone, a time ago, an
+                offset, or offsets by partition. With offsets by partition, only those partitions move.
             partitions: partition numbers. The default is all partitions.
 
         Raises:
@@ -140,13 +153,16 @@ class GroupCalls(Calls):
             raise InvalidArgumentError(
                 "topic is empty; pass None for all topics", metadata={"field": "topic"}
             )
+        position = await position_field(self._connected, to, timeout)
         request = groups_pb2.SeekGroupRequest(
             name=name,
             topic=topic,
             partitions=to_partitions(partitions),
-            to=to_position(to, "to", self._effects.wall_us()),
+            to=None if position else to_position(to, "to", self._effects.wall_us()),
+            to_position=position,
         )
         group = await self._connected.call(Groups.SeekGroup, request, timeout)
+        log_warnings(name, group.warnings)
         if group.missed:
             logger.warning("group %s: %s", name, missed_in_words(group.missed))
         return from_group(group)
@@ -318,7 +334,10 @@ class GroupCalls(Calls):
         if definition.rate_limit is None and not request.create_only:
             request.definition.rate_limit = 0  # Without the field, the group would keep its limit.
         await check_filter_level(self._connected, request.definition, timeout)
-        return from_group(await self._connected.call(Groups.PutGroup, request, timeout))
+        request.start_position = await position_field(self._connected, definition.start, timeout)
+        group = await self._connected.call(Groups.PutGroup, request, timeout)
+        log_warnings(name, group.warnings)
+        return from_group(group)
 
     async def _restore(
         self,

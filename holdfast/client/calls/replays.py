@@ -11,6 +11,8 @@ from holdfast.client.model.positions import PositionInput, TimeBasis, to_basis, 
 from holdfast.client.model.replays import ReplayInfo, from_replay
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Connection, Tries
+from holdfast.client.transport.group_positions import log_warnings, position_field
+from holdfast.common.group_position import GroupPosition
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError, UnknownReplayError
 from holdfast.v1 import replays_pb2 as pb
@@ -25,8 +27,8 @@ class NamedReplayCalls(Calls):
         name: str,
         group: str,
         *,
-        start: PositionInput,
-        end: PositionInput | None = None,
+        start: PositionInput | GroupPosition,
+        end: PositionInput | GroupPosition | None = None,
         topics: str | Sequence[str] | None = None,
         where: str | Condition | None = None,
         rate: float | None = None,
@@ -39,7 +41,8 @@ class NamedReplayCalls(Calls):
 
         Args:
             name: what handlers see as ``record.replay``.
-            start: "earliest", a time, how long ago, a cut, or offsets if there is a single topic.
+            start: "earliest", a time, how long ago, a cut, a ``GroupPosition``, or offsets if there is a
+                single topic.
             end: the exclusive end. The default and maximum is the group's current position.
             topics: names or patterns. None means all topics of the group.
             where: a condition that records must match, besides the group's own filter.
@@ -54,17 +57,22 @@ class NamedReplayCalls(Calls):
             FailedPreconditionError: the cluster's feature level is below 4.
         """
         now_us = self._connected.effects.wall_us()
+        first, last = [await position_field(self._connected, each, timeout) for each in (start, end)]
         definition = pb.ReplayDefinition(
             group=to_text(group, "group"),
-            start=to_position(start, "start", now_us),
-            end=None if end is None else to_position(end, "end", now_us),
+            start=None if first else to_position(start, "start", now_us),
+            end=None if last or end is None else to_position(end, "end", now_us),
             topics=_topics(topics),
             where=to_condition_text(where),
             rate=None if rate is None else _rate(rate),
             time_basis=to_basis(time_basis),
         )
-        request = pb.StartReplayRequest(name=to_text(name, "name"), definition=definition)
-        return from_replay((await self._connected.call(Replays.StartReplay, request, timeout)).replay)
+        request = pb.StartReplayRequest(
+            name=to_text(name, "name"), definition=definition, start_position=first, end_position=last
+        )
+        answer = await self._connected.call(Replays.StartReplay, request, timeout)
+        log_warnings(group, answer.warnings)
+        return from_replay(answer.replay)
 
     async def replay_info(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
         """Return a named replay's state, progress and expected end.

@@ -25,6 +25,7 @@ from holdfast.client.model.routes import RouteInfo
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.feature_level import level_of
+from holdfast.client.transport.group_positions import log_warnings, position_field
 from holdfast.common.feature_levels import MEMBER_TOPICS
 from holdfast.common.redefining import retry_if_redefined
 from holdfast.common.repartitioning import is_repartitioning
@@ -236,16 +237,22 @@ class GroupSetup:
         return combined([*ready, self._wanted])
 
     async def _create(self, connection: Connection, whole: GroupDefinition) -> None:
-        request = groups_pb2.PutGroupRequest(name=self._group, definition=whole, create_only=True)
+        starts = (each.start for each in (*self._peers, self._handler.options) if each.start is not None)
+        position = await position_field(connection, next(starts, None), None)
+        request = groups_pb2.PutGroupRequest(
+            name=self._group, definition=whole, create_only=True, start_position=position
+        )
         try:
             try:
-                await connection.call(Groups.PutGroup, request)
+                log_warnings(self._group, (await connection.call(Groups.PutGroup, request)).warnings)
             except (PermissionDeniedError, UnauthenticatedError):
-                if len(self._peers) < 2:
+                if position or len(self._peers) < 2:
                     raise
                 # Create the group by a join with all peers' topics, as adding them later needs `manage`.
                 await self._join_once(whole)
         except (PermissionDeniedError, UnauthenticatedError, InvalidArgumentError):
+            if position:
+                raise  # A join would start the group at the first record.
             # Let the join create the group instead, because a join needs no `manage` grant.
             self.creates_by_joining = True
         except GroupConflictError:

@@ -37,6 +37,7 @@ from holdfast.client.model.payloads import Decoder, allows_none, decoder_for, gu
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
+from holdfast.common.group_position import as_group_position
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.settings.group_rules import check_together
@@ -139,7 +140,7 @@ class Options:
         _check_hook("on_revoked", self.on_revoked, "the list of (topic, partition)")
         _check_hook("prune", self.prune, "the offsets by (topic, partition)")
         _require(1 <= self.prune_every <= _DAY, "prune_every", "must be 1 second to a day")
-        if self.start is not None:
+        if self.start is not None and as_group_position(self.start) is None:
             to_start(self.start)
         self._check_group()
         self._check_on_replay()
@@ -481,7 +482,8 @@ def subscriber(
         prune: called periodically with the group's committed offsets by ``(topic, partition)``, to delete old
             inbox marks. An optional second parameter gets a ``Context`` with the worker's ``state``.
         prune_every: the seconds between two calls of ``prune``.
-        start: where a new group starts: "earliest" (the default), "latest", a time or a cut.
+        start: where a new group starts: "earliest" (the default), "latest", a time, a cut, or a
+            ``GroupPosition``, which needs a grant to manage the group.
         max_unacked: how far delivery may run ahead of a partition's oldest unsettled record, in records.
         fair_by: "key", or the name of the header that identifies a record's tenant. Tenants then take turns.
             It needs the ordering "key" or "none". An empty string turns it off.

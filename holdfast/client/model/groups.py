@@ -18,6 +18,7 @@ from holdfast.client.model.positions import to_position
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.routes import RecordInRoute, RouteInfo, from_record_in_route
 from holdfast.client.model.times import Duration, moment, seconds_of
+from holdfast.common.group_position import GroupPosition, as_group_position
 from holdfast.common.missed import group_missed_in_words
 from holdfast.common.snapshots import snapshot
 from holdfast.conditions import Condition
@@ -33,7 +34,7 @@ from holdfast.v1 import bus_pb2, groups_pb2
 Semantics: TypeAlias = Literal["at_least_once", "at_most_once", "exactly_once"]
 Ordering: TypeAlias = Literal["partition", "key", "none"]
 OnFilterError: TypeAlias = Literal["skip", "dead_letter"]
-Start: TypeAlias = str | datetime | date | Cut
+Start: TypeAlias = str | datetime | date | Cut | GroupPosition
 #: A rate is a number per second, or text such as ``"10/s"``, ``"600/m"``, ``"5/h"`` or ``"3/90s"``.
 TenantRate: TypeAlias = int | str
 
@@ -69,7 +70,8 @@ class GroupDefinition:
             means no limit.
         dead_letter: topic that takes records after their last attempt.
         start: where the group starts in the topics that exist when its first member joins: "earliest"
-            (default), "latest", a datetime with a time zone, or a cut.
+            (default), "latest", a datetime with a time zone, or a cut. ``create_group`` and ``put_group``
+            also take a ``GroupPosition``.
         max_unacked: how far delivery may run ahead of a partition's oldest unsettled record. The default is
             50,000 records and the maximum 200,000. With ``fair_by`` or ``where``, both are 1,000,000. A limit
             of 50,000 or more counts only unsettled records, but delivery runs at most 1,000,000 records
@@ -389,6 +391,8 @@ def to_definition(definition: GroupDefinition, now_us: int | None = None) -> bus
         raise _invalid(
             "start", f"{definition.start!r} changes with every call; give it to create_group instead"
         )
+    if now_us is None and as_group_position(definition.start):
+        raise _invalid("start", "is a group's position, which no join can set; give it to create_group")
     return definition_message(settings_in(definition), now_us)
 
 
@@ -405,7 +409,9 @@ def definition_message(values: Mapping[str, Any], now_us: int | None) -> bus_pb2
         if value is None:
             continue
         if name == "start":
-            message.start.CopyFrom(to_start(value, now_us))
+            # A group's position is no part of the definition. The call that creates the group sends it.
+            if as_group_position(value) is None:
+                message.start.CopyFrom(to_start(value, now_us))
         elif name in RATES:
             records, seconds = GROUP_SETTINGS[name].to_wire(value)
             message.MergeFrom(bus_pb2.GroupDefinition(**{name: records, f"{name}_seconds": seconds}))

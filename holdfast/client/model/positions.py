@@ -9,9 +9,10 @@ from typing import Literal, TypeAlias
 
 from holdfast.client.model.cut import Cut, to_cut
 from holdfast.client.model.times import day_as_time, duration_us, moment, to_us
+from holdfast.common.group_position import GroupPosition
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.arguments import read_position
-from holdfast.text.positions import is_relative
+from holdfast.text.positions import ONLY_FOR_GROUPS, is_relative
 from holdfast.v1 import bus_pb2
 
 #: A position is "earliest", "latest", one offset for all partitions, offsets by partition, a time, an age, a
@@ -22,7 +23,9 @@ TimeBasis: TypeAlias = Literal["record", "append"]
 _BASES = {"record": bus_pb2.TIME_BASIS_RECORD, "append": bus_pb2.TIME_BASIS_APPEND}
 
 
-def to_position(place: PositionInput, field: str, now_us: int | None = None) -> bus_pb2.Position:
+def to_position(
+    place: PositionInput | GroupPosition, field: str, now_us: int | None = None
+) -> bus_pb2.Position:
     """Convert a position to its wire form.
 
     Args:
@@ -36,6 +39,8 @@ def to_position(place: PositionInput, field: str, now_us: int | None = None) -> 
         place = read_position(place, field, Cut.parse, now_us)
         if relative and isinstance(place, datetime):
             place = max(place, moment(0))
+    if isinstance(place, GroupPosition):
+        raise InvalidArgumentError(f"{field}: {ONLY_FOR_GROUPS}", metadata={"field": field})
     if place == "earliest":
         return bus_pb2.Position(earliest=True)
     if place == "latest":

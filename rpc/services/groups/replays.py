@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from holdfast.cluster.delivery.group.replay_report import describe_replay
+from holdfast.cluster.delivery.log.cuts import Reached
+from holdfast.cluster.delivery.log.group_position import Resolved, resolve
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.replay_windows import choose_topics, window_of
 from holdfast.cluster.delivery.log.windows import Window
@@ -14,7 +17,9 @@ from holdfast.cluster.names import check_name, check_replay_name
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.replay_ops import check_can_replay, is_repeat
 from holdfast.cluster.state.replay_view import StoredReplay, find_replay, scan_replays, unknown_replay
+from holdfast.common.group_position import GroupPosition
 from holdfast.conditions import Condition
+from holdfast.errors import OffsetOutOfRangeError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.paging import visible_page
 from holdfast.rpc.access.policy import Action, Need
@@ -24,7 +29,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
-from holdfast.v1 import log_pb2
+from holdfast.v1 import bus_pb2, log_pb2
 from holdfast.v1 import replays_pb2 as pb
 
 _PAGE = 50
@@ -53,7 +58,12 @@ class NamedReplayService(Service):
             FailedPreconditionError: the cluster's feature level is too low.
         """
         left, name = self._node.countdown(timeout), check_replay_name(request.name)
-        asked = _checked(request.definition)
+        texts = {"start": request.start_position, "end": request.end_position}
+        positions = {field: GroupPosition.parse(text) for field, text in texts.items() if text}
+        # The stored definition only serves to recognise a repeated call, because the windows have the
+        # offsets. So the offsets of a position are stored in one row, whatever their topics.
+        in_a_row = {field: [n for _, at in it.topics.values() for n in at] for field, it in positions.items()}
+        asked = _checked(_between(request.definition, in_a_row))
         op = log_pb2.Op(
             start_replay=log_pb2.StartReplayOp(name=name, definition=asked, started_by=CALLER.get().identity)
         )
@@ -63,13 +73,25 @@ class NamedReplayService(Service):
             if is_repeat(reader, name, asked):
                 return pb.StartReplayResponse(replay=self._describe(name))
             group = definition_of(check_can_replay(reader, asked.group)) or Definition()
-            topics = choose_topics(reader, asked, group)
+            topics = choose_topics(reader, _between(asked, dict.fromkeys(positions)), group)
+        found = {
+            field: await self._bridge.read_repaired(partial(self._resolve, it, topics, Lookups()), left())
+            for field, it in positions.items()
+        }
+        warnings = found["start"].warnings if "start" in found else []
+        if "start" in found and found["start"].removed:
+            raise OffsetOutOfRangeError(f'{warnings[-1]}; start at "earliest" to replay what is left')
         for topic in topics:
-            window = await self._bridge.read_repaired(partial(self._window, asked, topic, Lookups()), left())
+            offsets = {field: it.offsets[topic.id] for field, it in found.items()}
+            if offsets.keys() == {"start", "end"}:
+                # A seek may have moved some partitions forward, and others back.
+                offsets["end"] = list(map(max, offsets["start"], offsets["end"]))
+            own = _between(asked, offsets)
+            window = await self._bridge.read_repaired(partial(self._window, own, topic, Lookups()), left())
             op.start_replay.windows.append(window)
             await asyncio.sleep(0)
         await self._node.submit(op, left(), event)
-        return pb.StartReplayResponse(replay=self._describe(name))
+        return pb.StartReplayResponse(replay=self._describe(name), warnings=warnings)
 
     @call("Replays/GetReplay", Free.SERVICE, leader=True)
     async def get(self, request: pb.GetReplayRequest, timeout: float) -> pb.GetReplayResponse:
@@ -167,6 +189,12 @@ class NamedReplayService(Service):
         await self._policy.demand([Need(action, "group", group)])
         return group
 
+    def _resolve(
+        self, position: GroupPosition, chosen: Sequence[TopicRow], lookups: Lookups[Reached, bool]
+    ) -> Resolved:
+        with self._store.read() as reader:
+            return resolve(reader, position, chosen, lookups)
+
     def _window(
         self, asked: pb.ReplayDefinition, topic: TopicRow, lookups: Lookups[int, tuple[int, int]]
     ) -> log_pb2.ReplayWindow:
@@ -186,6 +214,18 @@ def _existing(reader: Reader, name: str) -> StoredReplay:
     if replay is None:
         raise unknown_replay(name)
     return replay
+
+
+def _between(given: pb.ReplayDefinition, ends: Mapping[str, Sequence[int] | None]) -> pb.ReplayDefinition:
+    """Return a copy whose ``start`` or ``end`` are these offsets by partition, or are unset for None."""
+    changed = pb.ReplayDefinition()
+    changed.CopyFrom(given)
+    for field, offsets in ends.items():
+        at: bus_pb2.Position = getattr(changed, field)
+        at.Clear()
+        if offsets is not None:
+            at.offsets.CopyFrom(bus_pb2.PartitionOffsets(offsets=dict(enumerate(offsets))))
+    return changed
 
 
 def _checked(given: pb.ReplayDefinition) -> pb.ReplayDefinition:

@@ -12,7 +12,10 @@ from functools import partial
 
 from holdfast.cluster import group_definition
 from holdfast.cluster.delivery.events import RecordsReturned
+from holdfast.cluster.delivery.log.cuts import Reached
+from holdfast.cluster.delivery.log.group_position import Resolved, position_of, resolve, topics_of
 from holdfast.cluster.delivery.log.group_rows import check_start_cut
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.names import HIDDEN_PREFIX, MAX_NAME, check_name, is_hidden
@@ -25,7 +28,8 @@ from holdfast.cluster.state.group_view import (
     unknown_group,
 )
 from holdfast.common.feature_levels import REVISIONS
-from holdfast.errors import FailedPreconditionError, UnknownPartitionError, UnknownTopicError
+from holdfast.common.group_position import GroupPosition
+from holdfast.errors import FailedPreconditionError, HoldfastError, UnknownPartitionError, UnknownTopicError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.consuming import to_define
 from holdfast.rpc.access.paging import visible_page
@@ -40,6 +44,7 @@ from holdfast.v1 import groups_pb2, log_pb2
 
 #: One answer holds at most this many groups or records.
 MAX_PAGE = 1_000
+_KEEPS_POSITION = "the group exists, and keeps its own position; `holdfast group seek` moves it"
 
 
 class GroupsService(Service):
@@ -103,8 +108,55 @@ class GroupsService(Service):
         op.put_group.create_only = request.create_only
         if request.HasField("replaces") and self._node.level.present >= REVISIONS.level:
             op.put_group.replaces = request.replaces
+        if request.start_position and has is None:
+            return await self._create_at(GroupPosition.parse(request.start_position), op, timeout, event)
         result, _ = await self._node.submit(op, timeout, event)
+        if request.start_position:
+            with self._store.read() as reader:
+                if position_of(reader, request.name) != GroupPosition.parse(request.start_position):
+                    result.group.warnings.append(_KEEPS_POSITION)
         return result.group
+
+    async def _create_at(
+        self, start: GroupPosition, op: log_pb2.Op, timeout: float, event: AuditEvent
+    ) -> groups_pb2.Group:
+        """Create a group at a position.
+
+        The offsets are committed before the definition, so that no member can begin anywhere else. A commit
+        never moves a group back, so several workers can create the group at the same time.
+        """
+        name, left = op.put_group.group, self._node.countdown(timeout)
+        with self._store.read() as reader:
+            is_new = not groups.exists(reader, name)
+            placed = {(each.topic_id, each.partition) for each in groups.offsets(reader, name)}
+            chosen = topics_of(reader, name, group_definition.check(op.put_group.definition))
+        found = await self._resolve(start, chosen, left())
+        commit = log_pb2.CommitOffsetsOp(group=name)
+        for topic_id, offsets in found.offsets.items():
+            for number, offset in enumerate(offsets):
+                if (topic_id, number) not in placed:
+                    commit.offsets.add(topic_id=topic_id, partition=number, offset=offset)
+        await self._node.submit(log_pb2.Op(commit_offsets=commit), left(), None)
+        try:
+            result, _ = await self._node.submit(op, left(), event)
+        except HoldfastError as error:
+            with self._store.read() as reader:
+                row = groups.read(reader, name)
+            # Remove the offsets after a refusal, or a later group of this name would skip to them.
+            if is_new and not error.retriable and row is not None and definition_of(row) is None:
+                await self._delete(name, left(), None)
+            raise
+        result.group.warnings.extend(found.warnings)
+        return result.group
+
+    async def _resolve(self, position: GroupPosition, chosen: list[TopicRow], timeout: float) -> Resolved:
+        lookups: Lookups[Reached, bool] = Lookups()
+
+        def find() -> Resolved:
+            with self._store.read() as reader:
+                return resolve(reader, position, chosen, lookups)
+
+        return await self._bridge.read_repaired(find, timeout)
 
     @call("Groups/GetGroup", on_group(None, "name"))
     async def get_group(self, request: groups_pb2.GetGroupRequest, timeout: float) -> groups_pb2.Group:
@@ -114,9 +166,13 @@ class GroupsService(Service):
             UnknownGroupError: no group has this name.
         """
         check_name(request.name, what="group", field="name")
-        await self._node.catch_up(timeout)
+        # A stale position could lie ahead of a group that a seek has moved back.
+        await (self._bridge.barrier if request.with_position else self._node.catch_up)(timeout)
         with self._store.read() as reader:
-            return group_message(reader, request.name)
+            group = group_message(reader, request.name)
+            if request.with_position:
+                group.position = str(position_of(reader, request.name))
+            return group
 
     @call("Groups/ListGroups", Free.SERVICE)
     async def list_groups(
@@ -155,12 +211,15 @@ class GroupsService(Service):
             FailedPreconditionError: it has members.
         """
         check_name(request.name, what="group", field="name")
-        op = log_pb2.Op(delete_group=log_pb2.DeleteGroupOp(group=request.name))
+        await self._delete(request.name, timeout, event)
+        return groups_pb2.DeleteGroupResponse()
+
+    async def _delete(self, name: str, timeout: float, event: AuditEvent | None) -> None:
+        op = log_pb2.Op(delete_group=log_pb2.DeleteGroupOp(group=name))
         left = self._node.countdown(timeout)
         result, _ = await self._node.submit(op, left(), event)
         while result.more:
             result, _ = await self._node.submit(op, left(), None)  # Only the first step is audited.
-        return groups_pb2.DeleteGroupResponse()
 
     # -- positions ----------------------------------------------------------------
 
@@ -180,7 +239,9 @@ class GroupsService(Service):
             InvalidArgumentError: where to is not said, or a partition is named twice.
         """
         check_name(request.name, what="group", field="name")
-        if request.to.WhichOneof("position") is None:
+        if request.to_position and request.HasField("to"):
+            raise invalid("to", "give either to or to_position")
+        if request.to.WhichOneof("position") is None and not request.to_position:
             raise invalid(
                 "to", "to is missing: earliest, latest, a time, a cut, an offset or offsets by partition"
             )
@@ -193,9 +254,17 @@ class GroupsService(Service):
         # All offsets are found before the first is set, so a refusal changes nothing.
         pending: dict[tuple[str, int], log_pb2.FlowStart] = {}
         window = Window(request.to, now_us=self._clock.wall_us())
+        found = None
+        if request.to_position:
+            found = await self._resolve(GroupPosition.parse(request.to_position), sought, left())
         for topic in sought:
-            find = partial(self._positions, request.name, topic, _partitions(request, topic), window)
-            for number, offset in (await self._bridge.read_repaired(find, left())).items():
+            numbers = _partitions(request, topic)
+            if found is None:
+                find = partial(self._positions, request.name, topic, numbers, window)
+                offsets = await self._bridge.read_repaired(find, left())
+            else:
+                offsets = {number: found.offsets[topic.id][number] for number in numbers}
+            for number, offset in offsets.items():
                 flow = log_pb2.FlowStart(topic_id=topic.id, partition=number, offset=offset)
                 pending[topic.name, number] = flow
         while pending:
@@ -211,6 +280,7 @@ class GroupsService(Service):
         with self._store.read() as reader:
             group = group_message(reader, request.name)
         group.missed = window.missed
+        group.warnings.extend(found.warnings if found else ())
         return group
 
     def _topics_read(self, request: groups_pb2.SeekGroupRequest) -> list[TopicRow]:
@@ -221,13 +291,7 @@ class GroupsService(Service):
             row = groups.read(reader, request.name)
             if row is None:
                 raise unknown_group(request.name)
-            definition = definition_of(row)
-            placed = {each.topic for each in group_message(reader, request.name, members=False).partitions}
-            found = [
-                topic
-                for topic in topics.scan(reader)
-                if topic.name in placed or (definition is not None and definition.reads(topic.name))
-            ]
+            found = topics_of(reader, request.name, definition_of(row))
         if not found:
             raise FailedPreconditionError(
                 f"group {request.name!r} reads no topic that exists; nothing was moved"

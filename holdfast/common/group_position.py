@@ -1,0 +1,79 @@
+"""Holds the printable form of a group's position, for clients and brokers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from holdfast.errors import InvalidArgumentError
+
+_PREFIX = "position:"
+_NO_HISTORY = "none"
+_HISTORY = re.compile(rf"(?:[0-9a-f]{{2}}){{1,32}}|{_NO_HISTORY}")
+_TOPIC = re.compile(r"([A-Za-z0-9._-]{1,249})/([0-9]{1,10})@([0-9]{1,18}(?:,[0-9]{1,18})*)")
+
+
+@dataclass(frozen=True, slots=True)
+class GroupPosition:
+    """Names a group's oldest unsettled record in each partition. Store it as ``str(position)``.
+
+    The text is one word for a shell, such as ``position:orders/3@177,90:refunds/4@0:HISTORY``.
+
+    Attributes:
+        history: the id of the cluster's history, in hexadecimal digits. A restore begins another history.
+        topics: the id of each topic, and the committed offsets of its partitions.
+    """
+
+    history: str
+    topics: Mapping[str, tuple[int, tuple[int, ...]]] = field(hash=False)
+
+    @classmethod
+    def parse(cls, text: str) -> GroupPosition:
+        """Read a position from its text.
+
+        Raises:
+            InvalidArgumentError: the text is not a whole position.
+        """
+        # No name holds white space, so it can only come from a line that was wrapped before it was copied.
+        *words, history = "".join(text.split())[len(_PREFIX) :].split(":")
+        found = filter(None, map(_TOPIC.fullmatch, words))
+        topics = {it[1]: (int(it[2]), tuple(map(int, it[3].split(",")))) for it in found}
+        history = history.lower()
+        if not is_group_position(text) or len(topics) < len(words) or not _HISTORY.fullmatch(history):
+            raise InvalidArgumentError(
+                f"{text[:100]!r} is no whole position; copy it as `holdfast group describe` prints it",
+                metadata={"field": "position"},
+            )
+        return cls("" if history == _NO_HISTORY else history, topics)
+
+    def __str__(self) -> str:
+        topics = [f"{name}/{id_}@{','.join(map(str, at))}" for name, (id_, at) in sorted(self.topics.items())]
+        # The history comes last, so that a text whose end was not copied is refused.
+        return _PREFIX + ":".join([*topics, self.history or _NO_HISTORY])
+
+
+def is_group_position(text: str) -> bool:
+    """Tell whether a text begins like a group's position. ``GroupPosition.parse`` checks the rest."""
+    return text.lstrip()[: len(_PREFIX)].lower() == _PREFIX
+
+
+def as_group_position(given: object) -> GroupPosition | None:
+    """Return the position that an argument is or spells, or None if it is another kind of position.
+
+    Raises:
+        InvalidArgumentError: the text begins like a group's position, but is not a whole one.
+    """
+    if isinstance(given, str) and is_group_position(given):
+        return GroupPosition.parse(given)
+    return given if isinstance(given, GroupPosition) else None
+
+
+def offsets_in(position: GroupPosition, topic: str, topic_id: int) -> tuple[int, ...] | None:
+    """Return a position's offsets in a topic.
+
+    None means that reading begins at the first record, because the position lacks the topic, or names a
+    deleted topic of the same name.
+    """
+    known_id, offsets = position.topics.get(topic, (None, ()))
+    return offsets if known_id == topic_id else None
