@@ -26,7 +26,7 @@ from holdfast.text.sizes import parse_size
 ENV_PREFIX = "HOLDFAST_"
 #: These variables belong to the client, the command line and the tests, so a broker ignores them.
 _FOREIGN_ENV = re.compile(
-    r"HOLDFAST_(CONFIG|ENDPOINTS?|CONTEXT|CA|CERT|KEY|TOKEN|TOKEN_FILE|CLIENT_.*|CLI_.*|TEST_.*|SIM_.*|DEMO_.*|BENCH_.*|CHAOS_.*)$"
+    r"HOLDFAST_(CONFIG|ENDPOINTS?|CONTEXT|CA|CERT|KEY|TOKEN|TOKEN_FILE|WORKER_NUMBER|CLIENT_.*|CLI_.*|TEST_.*|SIM_.*|DEMO_.*|BENCH_.*|CHAOS_.*)$"
 )
 #: Kubernetes sets these variables in every pod if a Service is named `holdfast` or `holdfast-…`.
 _SERVICE_ENV = re.compile(

@@ -1,4 +1,4 @@
-"""Lets ``holdfast run`` wait for brokers wherever a program opens its client, even during its import."""
+"""Lets ``holdfast run`` follow a start: a program may open its client anywhere, even during its import."""
 
 from __future__ import annotations
 
@@ -11,3 +11,6 @@ Attempt: TypeAlias = Callable[[], Awaitable[Any]]
 
 #: A client connects by passing an ``Attempt`` to this function, which may retry. The default tries once.
 OPENER: ContextVar[Callable[[Attempt], Awaitable[Any]]] = ContextVar("opener", default=lambda once: once())
+
+#: A handler calls this function when it has joined its group, before it takes a record.
+JOINED: ContextVar[Callable[[], object]] = ContextVar("joined", default=lambda: None)

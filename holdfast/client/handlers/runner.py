@@ -59,6 +59,7 @@ from holdfast.client.model.events import (
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.types import Record
 from holdfast.common.log_limit import LogLimit
+from holdfast.common.opening import JOINED
 from holdfast.common.worker_states import WorkerState, WorkerStatus
 from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError, UnknownReplayError
 
@@ -309,6 +310,8 @@ class Runner:
                     self._do(self._core.revoke(*partition_id, self._timers.time(), event.within))
             case Welcomed() | Disconnected():
                 self.joined = isinstance(event, Welcomed)
+                if self.joined:
+                    JOINED.get()()
                 if self._member.definition is not None:
                     self._core.policy.learn(self._member.definition)
             case ReplayOffered() if self.replays is not None:

@@ -15,11 +15,11 @@ from typing import Any
 import holdfast
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.members import Address
-from holdfast.common.opening import OPENER, Attempt
+from holdfast.common.opening import JOINED, OPENER, Attempt
 from holdfast.common.worker_states import WorkerState, WorkerStatus
-from holdfast.errors import UnavailableError
+from holdfast.errors import HoldfastError, UnavailableError
 from holdfast.integrations.running.probes import serve_probes
-from holdfast.integrations.running.supervisor import answer_supervisor
+from holdfast.integrations.running.supervisor import answer_supervisor, start_reporter
 from holdfast.text.plain_text import plain
 
 logger = logging.getLogger("holdfast.run")
@@ -38,6 +38,10 @@ class WorkerStart(ExitStack):
         self._health, self._channel, self._grace = health, channel, grace
         self._port: int | None = None
         self._status = WorkerStatus(WorkerState.STARTING)
+        self._report_sound_start = start_reporter()
+        # A record can end the process before the supervisor's next request, so each join checks the status.
+        self.callback(JOINED.reset, JOINED.set(self._current_status))
+        self.push(self._excuse_outage)
 
     def serve(self) -> int | None:
         """Begin to answer the supervisor or the probes, if there are any, and return the probes' port."""
@@ -49,7 +53,15 @@ class WorkerStart(ExitStack):
         return self._port
 
     def _current_status(self) -> WorkerStatus:
-        return self.bus.worker_status if self.bus else self._status
+        status = self.bus.worker_status if self.bus else self._status
+        if status.state.is_ready:
+            self._report_sound_start()
+        return status
+
+    def _excuse_outage(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        """Report a start that only the brokers have failed, for example in a call of the lifespan."""
+        if isinstance(error, HoldfastError) and error.retriable:
+            self._report_sound_start()
 
     def _stop(self) -> None:
         if self.bus:
@@ -84,6 +96,7 @@ class WorkerStart(ExitStack):
             except UnavailableError as error:
                 if not error.retriable:
                     raise
+                self._report_sound_start()
                 self._status = WorkerStatus(WorkerState.WAITING, plain(error.message))
                 if warnings.allows(time.monotonic()):
                     logger.warning("the worker is %s", self._status)

@@ -2,7 +2,7 @@
 
 Each process runs the supervisor's own command line again, so it inherits no threads and no connections. It
 leads a session of its own: a terminal's Ctrl-C reaches only the supervisor, and one signal ends the process
-with all its children.
+with all the children in its process group.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from functools import cache
 
 from holdfast.common.backoff import doubled
 from holdfast.common.worker_states import WorkerState, WorkerStatus
@@ -26,6 +27,10 @@ logger = logging.getLogger("holdfast.run")
 
 #: This variable gives a supervised process the file descriptor of its channel to the supervisor.
 CHANNEL = "HOLDFAST_SUPERVISOR_FD"
+#: This variable tells a supervised process its number, from 1. A restarted process keeps the number.
+NUMBER = "HOLDFAST_WORKER_NUMBER"
+#: This variable names the file descriptor on which a supervised process reports a sound start.
+_START_PIPE = "HOLDFAST_SUPERVISOR_START_FD"
 #: The supervisor sends one of these requests, and the process answers both with its status.
 _REPORT, _STOP = b"?", b"!"
 _POLL_SECONDS = 0.1
@@ -34,6 +39,8 @@ _SILENT_SECONDS = 30.0
 #: The pause before a restart doubles between these bounds. It is reset once a process has run for longer than
 #: the upper bound.
 _FIRST_PAUSE, _LONGEST_PAUSE = 0.5, 30.0
+#: The command ends once this many starts in a row have failed in every process.
+_FAILED_STARTS = 5
 #: After the grace, a process has this many seconds to end before it is killed.
 _CLOSING_SECONDS = 60.0
 #: A command ends with this status if it cannot load the program.
@@ -66,12 +73,33 @@ def answer_supervisor(channel: int, status: Callable[[], WorkerStatus], stop: Ca
     threading.Thread(target=answer, name="holdfast-supervised", daemon=True).start()
 
 
+def start_reporter() -> Callable[[], None]:
+    """Return a function that tells the supervisor, if there is one, that this process's start is sound.
+
+    A start is sound if the worker has become ready, or if it had to wait for the brokers.
+    """
+    pipe = os.environ.pop(_START_PIPE, None)
+
+    @cache
+    def report() -> None:
+        if pipe is not None:
+            with suppress(BrokenPipeError):  # The supervisor is gone, so this process is about to be killed.
+                os.write(int(pipe), b".")
+
+    return report
+
+
 class _Process:
     """Starts one worker process, and keeps its latest status."""
 
-    def __init__(self, pause: float = 0.0) -> None:
+    def __init__(self, number: int, pause: float = 0.0, failed_starts: int = 0) -> None:
+        self.number = number
         #: The pause that preceded this start.
         self.pause = pause
+        #: The number of starts that have failed since the last sound one.
+        self.failed_starts = failed_starts
+        self.is_sound = False
+        self.is_silent = False
         self.started = time.monotonic()
         self.status = WorkerStatus(WorkerState.STARTING)
         #: The time of the latest answer. A process answers only after it has imported the program.
@@ -80,13 +108,16 @@ class _Process:
         self.restart_at = math.inf
         self._channel, channel = socket.socketpair()
         lifeline, self._lifeline = os.pipe()
+        self._start_pipe, start_pipe = os.pipe()
+        os.set_blocking(self._start_pipe, False)
         self._channel.sendall(_REPORT)
         self._channel.setblocking(False)
-        with channel, open(lifeline, "rb"):
+        variables = {CHANNEL: str(channel.fileno()), NUMBER: str(number), _START_PIPE: str(start_pipe)}
+        with channel, open(lifeline, "rb"), open(start_pipe, "wb"):
             self.popen = subprocess.Popen(
                 [sys.executable, *sys.orig_argv[1:]],
-                env={**os.environ, CHANNEL: str(channel.fileno())},
-                pass_fds=(channel.fileno(), lifeline),
+                env={**os.environ, **variables},
+                pass_fds=(channel.fileno(), lifeline, start_pipe),
                 start_new_session=True,
             )
             if sys.platform == "linux":
@@ -106,11 +137,23 @@ class _Process:
                 state, _, reason = answer.decode().partition(" ")
                 self.status, self.answered = WorkerStatus(WorkerState[state], reason), time.monotonic()
                 self._channel.sendall(request)
-        if time.monotonic() - self.answered > _SILENT_SECONDS:
+        was_silent, self.is_silent = self.is_silent, time.monotonic() - self.answered > _SILENT_SECONDS
+        if self.is_silent:
             self.status = WorkerStatus(WorkerState.STUCK, "it does not answer the supervisor")
+            if not was_silent:
+                text = "process %d is stuck: it has not answered for %g s; if you kill it, it is restarted"
+                logger.error(text, self.popen.pid, _SILENT_SECONDS)
+        elif was_silent:
+            logger.info("process %d answers again", self.popen.pid)
+
+    def check_start(self) -> None:
+        """Forget the failed starts, if the process has reported a sound one."""
+        with suppress(BlockingIOError):
+            if os.read(self._start_pipe, 1):
+                self.is_sound, self.failed_starts = True, 0
 
     def close(self) -> None:
-        """Kill whatever is left of the process and its children."""
+        """Kill whatever is left of the process and its process group."""
         if self._channel.fileno() >= 0:
             # On macOS, killing a process group that has only zombies raises PermissionError.
             with suppress(ProcessLookupError, PermissionError):
@@ -118,10 +161,11 @@ class _Process:
             self.popen.wait()
             self._channel.close()
             os.close(self._lifeline)
+            os.close(self._start_pipe)
 
 
 class Supervisor:
-    """Keeps a number of worker processes running until Ctrl-C or SIGTERM."""
+    """Keeps a number of worker processes running until Ctrl-C or SIGTERM, or until none of them can start."""
 
     def __init__(self, count: int, grace: float) -> None:
         self._count, self._grace = count, grace
@@ -145,11 +189,29 @@ class Supervisor:
             for number in _PASSED_ON:
                 undo.callback(signal.signal, number, signal.signal(number, self._pass_on))
             undo.callback(self._close_all)
-            self._processes.extend(_Process() for _ in range(self._count))
+            self._processes.extend(_Process(number + 1) for number in range(self._count))
             while self._kill_at == math.inf:
                 self._processes = [self._keep_running(each) for each in self._processes]
-                time.sleep(_POLL_SECONDS)
+                if all(each.failed_starts >= _FAILED_STARTS for each in self._processes):
+                    text = "giving up: every process has ended %d times without finishing its start"
+                    logger.error(text, _FAILED_STARTS)
+                    self._stop()
+                    return self._wait_for_all() or 1
+                self._end_round()
             return self._wait_for_all()
+
+    def _end_round(self) -> None:
+        """Wait until the next round. As process 1 of a container, first reap the orphans that have ended."""
+        if sys.platform == "linux" and os.getpid() == 1:
+            own = {each.popen.pid: each.popen for each in self._processes if each.popen.returncode is None}
+            with suppress(ChildProcessError):
+                # WNOWAIT only looks, because `Popen` must collect the status of a worker itself.
+                while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+                    if popen := own.pop(ended.si_pid, None):
+                        popen.poll()
+                    else:
+                        os.waitpid(ended.si_pid, 0)
+        time.sleep(_POLL_SECONDS)
 
     def _close_all(self) -> None:
         for process in self._processes:
@@ -159,13 +221,18 @@ class Supervisor:
         """Return the process, or its successor once the pause after its end is over."""
         now, code = time.monotonic(), process.popen.poll()
         if now >= process.restart_at:
-            return _Process(process.pause)
+            return _Process(process.number, process.pause, process.failed_starts)
+        if process.restart_at < math.inf:
+            return process
+        process.check_start()
         if code is None:
             process.ask(_REPORT)
         elif code == _USAGE and not process.pause and process.status.state is WorkerState.STARTING:
             self._stop()  # No restart can correct the command line or the program.
-        elif process.restart_at == math.inf:
+        else:
             process.close()
+            if not process.is_sound:
+                process.failed_starts += 1
             pause = 0.0 if now - process.started > _LONGEST_PAUSE else process.pause
             process.pause = doubled(pause, _LONGEST_PAUSE, shortest=_FIRST_PAUSE)
             process.restart_at = now + process.pause
@@ -196,7 +263,7 @@ class Supervisor:
                     if code and not was_interrupted and (process.answered < math.inf or code == _USAGE):
                         logger.error("process %d %s", process.popen.pid, _describe_end(code))
                         failure = failure or max(code, 1)
-            time.sleep(_POLL_SECONDS)
+            self._end_round()
         return failure
 
     def _stop(self, number: int = 0, _: object = None) -> None:

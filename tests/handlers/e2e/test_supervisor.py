@@ -3,7 +3,9 @@
 import asyncio
 import os
 import re
+import shutil
 import signal
+import subprocess
 import sys
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -41,7 +43,7 @@ def runs(pid):
 
 
 @asynccontextmanager
-async def supervised(folder, program):
+async def supervised(folder, program, *prefix):
     """Yield a supervisor of two workers, and a function that waits for matches in its log."""
     (folder / "app.py").write_text(program)
     log = folder / "log"
@@ -52,7 +54,7 @@ async def supervised(folder, program):
         )
 
     with log.open("w") as output:
-        command = [sys.executable, "-m", "holdfast.cli", "run", "app:bus", "--workers", "2"]
+        command = [*prefix, sys.executable, "-m", "holdfast.cli", "run", "app:bus", "--workers", "2"]
         process = await asyncio.create_subprocess_exec(
             *command, "--health", "127.0.0.1:0", cwd=folder, stderr=output
         )
@@ -137,9 +139,89 @@ async def test_a_program_that_cannot_be_imported_ends_the_supervisor(tmp_path):
         assert await process.wait() == 2
 
 
+#: This prefix runs the supervisor without its pauses before restarts.
+HURRIED = (
+    sys.executable,
+    "-c",
+    "import sys; from holdfast.cli.run import run; from holdfast.integrations.running import supervisor\n"
+    "supervisor._LONGEST_PAUSE = supervisor._FIRST_PAUSE = 0.01; supervisor._FAILED_STARTS = 2\n"
+    "sys.exit(run(sys.argv[4:]))",
+)
+STARTS = """
+import contextlib, logging, os, holdfast
+number = os.environ["HOLDFAST_WORKER_NUMBER"]
+
+@contextlib.contextmanager
+def lifespan(bus):
+    logging.info("number %s opens", number)
+    {opening}
+    yield
+
+bus = holdfast.connect_sync({address!r}, lifespan=lifespan)
+
+@bus.subscriber("jobs", group=f"work{{os.getpid()}}")
+def work(job: str):
+    os._exit(1)
+"""
+
+
+@pytest.mark.slow
+async def test_the_command_ends_if_no_process_can_start(tmp_path, address):
+    program = STARTS.format(address=address, opening="raise OSError('the port is taken')")
+    async with supervised(tmp_path, program, *HURRIED) as (process, logged):
+        await logged("ERROR .* giving up: every process has ended 2 times without finishing its start")
+        assert await process.wait() == 1
+        numbers = await logged(r"number (\d+) opens")
+        assert set(numbers) == {"1", "2"}
+        assert min(map(numbers.count, "12")) >= 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "opening",
+    ["assert number == '1'", "raise holdfast.errors.UnavailableError('no leader')"],
+    ids=["one process starts and dies of its first record", "the brokers fail the lifespan"],
+)
+async def test_sound_starts_keep_the_command_running(tmp_path, address, opening):
+    program = STARTS.format(address=address, opening=opening)
+    async with supervised(tmp_path, program, *HURRIED) as (process, logged):
+        await logged("number 1 opens", 3)
+        await logged("number 2 opens", 3)
+        assert "giving up" not in (tmp_path / "log").read_text()
+        assert process.returncode is None
+
+
+@pytest.mark.slow
+async def test_a_child_in_a_session_of_its_own_outlives_its_worker_and_process_1_reaps_it(tmp_path):
+    def children_of(pid):
+        return Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+
+    container = ["unshare", "--map-root-user", "--pid", "--kill-child"]
+    if not shutil.which("unshare") or await asyncio.to_thread(subprocess.call, [*container, "true"]):
+        pytest.skip("needs a namespace for process ids")
+    program = """
+import logging, os, signal, subprocess
+if os.environ["HOLDFAST_WORKER_NUMBER"] == "1" and not os.path.exists("once"):
+    open("once", "w").close()
+    subprocess.Popen(["sleep", "300"])
+    subprocess.Popen(["sleep", "301"], start_new_session=True)
+    os._exit(7)
+logging.warning("imported")
+signal.pause()
+"""
+    async with supervised(tmp_path, program, *container) as (process, logged):
+        await logged("ended with status 7")
+        await logged("imported", 2)
+        [first] = children_of(process.pid)
+        children = await eventually(lambda: children_of(first), lambda all: len(all) == 3)
+        [orphan] = [pid for pid in children if Path(f"/proc/{pid}/cmdline").read_text() == "sleep\0301\0"]
+        os.kill(int(orphan), signal.SIGKILL)
+        await eventually(lambda: orphan not in children_of(first))
+
+
 @pytest.mark.quick
 @pytest.mark.parametrize("code", [1, 2])  # Status 2 means a wrong program only during the start.
-def test_the_pause_doubles_up_to_its_bound_and_is_reset_by_a_long_run(monkeypatch, code):
+def test_the_pause_doubles_up_to_its_bound_and_is_reset_by_a_long_run(monkeypatch, caplog, code):
     clock = SimpleNamespace(monotonic=lambda: now)
     ended = SimpleNamespace(pid=7, poll=lambda: code, wait=lambda: code)
     monkeypatch.setattr(supervisor, "time", clock)
@@ -147,7 +229,7 @@ def test_the_pause_doubles_up_to_its_bound_and_is_reset_by_a_long_run(monkeypatc
     monkeypatch.setattr(supervisor.subprocess, "Popen", lambda *_, **__: ended)
     monkeypatch.setattr(supervisor.os, "killpg", lambda *_: None)
     now, pauses = 0.0, []
-    keep_running, process = supervisor.Supervisor(1, 0)._keep_running, supervisor._Process()
+    keep_running, process = supervisor.Supervisor(1, 0)._keep_running, supervisor._Process(1)
     process.status = holdfast.WorkerStatus(holdfast.WorkerState.WORKING)
     for lifetime in [1] * 8 + [31]:
         now += lifetime
@@ -159,6 +241,8 @@ def test_the_pause_doubles_up_to_its_bound_and_is_reset_by_a_long_run(monkeypatc
     now += 1
     process.answered = now - 31
     process.ask(b"?")
+    process.ask(b"?")
+    assert caplog.text.count("process 7 is stuck: it has not answered for 30 s") == 1
     process.close()
     assert pauses == [0.5, 1, 2, 4, 8, 16, 30, 30, 0.5]
     assert process.status.state is holdfast.WorkerState.STUCK
