@@ -22,7 +22,10 @@ def _prepare_worker(sender: Any, **_: Any) -> None:
 
     from holdfast.integrations.celery.worker import WorkerStep  # noqa: PLC0415
 
-    if not str(sender.app.conf.broker_read_url).startswith("holdfast:"):
+    # Let kombu read the setting, which may be a list of URLs. Making a connection object connects nothing.
+    with sender.app.connection_for_read() as connection:
+        kinds = [connection.transport_cls, *(url.partition(":")[0] for url in connection.alt)]
+    if "holdfast" not in kinds:
         return
     if "eventlet" in str(sender.pool_cls):
         raise SystemExit("Holdfast does not support the pool eventlet: use --pool gevent or --pool threads")

@@ -9,6 +9,7 @@ from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
+from celery import Celery
 from celery.signals import worker_init
 from kombu import Connection, Exchange, Queue
 from kombu.common import Broadcast
@@ -267,6 +268,21 @@ def test_a_worker_sets_its_attempts_without_undoing_another_change(bus, endpoint
 def test_priorities_get_a_warning(app):
     with pytest.warns(UserWarning, match="ignores priorities"):
         app.send_task("total", priority=3)
+
+
+@pytest.mark.parametrize(
+    ("url", "is_ours"),
+    [
+        (["holdfast://127.0.0.1:1", "holdfast://127.0.0.1:2"], True),
+        (("memory://", "holdfast://127.0.0.1:1"), True),
+        ("holdfast://127.0.0.1:1;holdfast://127.0.0.1:2", True),
+        (["memory://"], False),
+    ],
+)
+def test_a_worker_with_several_urls_gets_the_step_that_fails_dead_tasks(url, is_ours):
+    with Celery(broker=url, set_as_current=False) as app:
+        worker_init.send(type("Worker", (), {"app": app, "pool_cls": "prefork"}))
+        assert [step.__name__ for step in app.steps["consumer"]] == ["WorkerStep"] * is_ours
 
 
 def test_rpc_results_and_eventlet_are_refused(app):
