@@ -16,10 +16,10 @@ ROWS = [["order", "customer", "amount"], ["1", "Zoë", "3.50"], ["2", 'Gr"ace, H
 
 
 def read(
-    text: str, separator: str | None = None, title_lines: int = 0, *, live: bool = False
+    text: str, separator: str | None = None, title_lines: int = 0, *, live: bool = False, quoting: bool = True
 ) -> list[list[str]]:
     lines = iter(io.BytesIO(text.encode()))
-    table = read_table(lines, "input", Layout(separator, title_lines), live=live)
+    table = read_table(lines, "input", Layout(separator, title_lines, quoting=quoting), live=live)
     return [table.columns, *(row for _, row in table.rows)]
 
 
@@ -133,3 +133,46 @@ def test_separators_by_name() -> None:
     assert [parse_separator(text) for text in (";", "tab", "\\t")] == [";", "\t", "\t"]
     with pytest.raises(ValueError, match="not one character"):
         parse_separator("::")
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        [["id", "text"], ["1", '"Hello" she said']],
+        [["id", "text"], ["1", '"It began'], ["2", "and never ended"]],
+        [['"Big" id', "text"], ["1", "a, b"]],
+        [["id", "from", "to"], ["1", '"a', 'b"']],
+    ],
+)
+def test_the_refusal_of_plain_quotes_names_the_option_that_reads_them(rows: list[list[str]]) -> None:
+    text = "".join("\t".join(row) + "\r\n" for row in rows)
+    with pytest.raises(InvalidArgumentError, match="--no-quoting"):
+        read(text)
+    assert read(text, quoting=False) == rows
+
+
+def test_lines_that_quotes_have_joined_get_one_warning(capsys: pytest.CaptureFixture[str]) -> None:
+    text = "id\ttext\n" + '1\t"It began\n2\tand went on\n3\ta screen of 27"\n' * 2
+    assert len(read(text)) == 3
+    warning = " ".join(capsys.readouterr().err.split())
+    assert (warning.count("--no-quoting"), "input line 2:" in warning) == (1, True)
+    assert len(read(text, quoting=False)) == 7
+    read('id\ttext\n1\t"two\nlines"\n2\t"a\ttab"\n')
+    read('id,code\n1,"if x:\n\tpass"\n')
+    assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        *("17", "-12,50", "$1,200.00", "01/02/2024", "4 Jul 2013", "2024-03-01T10:00:00Z", "ada@example.org"),
+        "0e2f6a1c-7b1d-4c53-9f0a-5d3e8b7c6a21",
+    ],
+)
+def test_a_column_name_that_looks_like_data_gets_a_warning(
+    cell: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    read("address2;Q1 2024;#;May;@type;2nd;_1\n")
+    assert capsys.readouterr().err == ""
+    assert read(f"Ada;{cell}\n", ";") == [["Ada", cell]]
+    assert f"line 1: the column name {cell!r} looks like data" in " ".join(capsys.readouterr().err.split())

@@ -121,6 +121,10 @@ def publish(
             help="The CSV field separator. Default: detected from the header line.",
         ),
     ] = None,
+    no_quoting: Annotated[
+        bool,
+        typer.Option("--no-quoting", help="Read quotes in CSV as ordinary characters, as plain TSV needs."),
+    ] = False,
     decimal_mark: Annotated[
         Literal[".", ","] | None,
         typer.Option("--decimal-mark", help="The decimal mark of ambiguous CSV numbers, such as 1,250."),
@@ -173,9 +177,10 @@ def publish(
     from holdfast.cli.input.sources import open_source
 
     try:
-        layout = Layout(None if separator is None else parse_separator(separator), title_lines, decimal_mark)
+        separator = None if separator is None else parse_separator(separator)
     except ValueError as error:
         raise typer.BadParameter(f"{error}.", param_hint="'--separator'") from None
+    layout = Layout(separator, title_lines, decimal_mark, quoting=not no_quoting)
     options = PublishOptions(
         timeout, skip, tuple([parse_header(text) for text in headers or ()]), partition, priority
     )

@@ -9,8 +9,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from holdfast.cli.output.printing import note
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.sizes import counted
+from holdfast.text.time_text import parse_time
 
 #: A longer cell is refused. No broker accepts such a record, so the cause is probably an unclosed quote.
 _LONGEST_CELL = 64 << 20
@@ -22,6 +24,9 @@ _SEPARATORS = ",;\t|"
 #: Matches the line by which Excel states the separator above a table, such as "sep=;".
 _SEPARATOR_LINE = re.compile(r'"?sep=(.)"?\s*', re.IGNORECASE | re.DOTALL)
 _NAMES = {"tab": "\t", "\\t": "\t", "comma": ",", "semicolon": ";", "space": " "}
+#: Matches digits without any letter, as in an amount or a date, an email address, and a UUID.
+_DATA = re.compile(r"\W*\d[\W\d]*|[\w.+-]+@[\w-]+\.[\w.-]+|[\da-fA-F]{8}(-[\da-fA-F]{4}){4}[\da-fA-F]{8}")
+_PLAIN_QUOTES = "if quotes are ordinary characters in this file: --no-quoting"
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,11 +37,13 @@ class Layout:
         separator: stands between the fields. With None, the header decides.
         title_lines: the number of lines above the column names.
         decimal_mark: stands before the fraction of a number. With None, an ambiguous number stays text.
+        quoting: quotes around a cell protect its separators and line ends. Otherwise a quote is only text.
     """
 
     separator: str | None = None
     title_lines: int = 0
     decimal_mark: str | None = None
+    quoting: bool = True
 
 
 def parse_separator(text: str) -> str:
@@ -84,28 +91,38 @@ def read_table(lines: Iterator[bytes], name: str, layout: Layout, *, live: bool 
         first = next(text, None)
     if first is None:
         raise InvalidArgumentError(f"{name}: empty; a CSV file starts with a line of column names")
-    kept = [first]
+    kept, where = [first], f"{name} line {skipped + 1}"
+    quoting = layout.quoting
     if separator is None:
-        separator = _find_separator(kept, text, f"{name} line {skipped + 1}")
+        separator = _find_separator(kept, text, where, quoting)
     # Detect a header like "id, customer". The reader must then skip such spaces, to see quotes after them.
-    header = _first_rows(kept, text, separator, 1)
+    header = _first_rows(kept, text, separator, 1, quoting)
     spaced = len(header) == 1 and len(header[0]) > 1 and all(cell[:1] == " " for cell in header[0][1:])
-    reader = csv.reader(
-        itertools.chain(kept, text), delimiter=separator, strict=True, skipinitialspace=spaced
-    )
+    reader = _reader(itertools.chain(kept, text), separator, quoting, spaced=spaced)
     try:
         columns = [cell.strip() for cell in next(reader)]
     except csv.Error as error:
-        raise _unquoted(f"{name} line {skipped + 1}", error) from None
+        raise _unreadable(where, error, reader.dialect) from None
+    _warn_of_joined_lines(columns, where, reader.dialect)
     while columns and not columns[-1]:
         columns.pop()  # Some programs end every line with separators.
-    _check_names(columns, f"{name} line {skipped + 1}", skipped)
+    if data := next(filter(_looks_like_data, columns), None):
+        note(
+            f"warning: {where}: the column name {data!r:.60} looks like data, but this line is not "
+            "published; if the file has no header, add a first line with the column names"
+        )
+    _check_names(columns, where, skipped)
     rows = _rows(reader, len(columns), name, skipped)
     # Read the first rows now, so that a title in place of the header is noticed before anything is published.
     # Live input is read ahead only if it has a single column, which suggests a title.
     if not live or len(columns) == 1:
         rows = itertools.chain(list(itertools.islice(rows, _EARLY)), rows)
     return Table(columns, rows, separator)
+
+
+def _reader(lines: Iterator[str], separator: str, quoting: bool, *, spaced: bool = False) -> Any:
+    quotes: Any = csv.QUOTE_MINIMAL if quoting else csv.QUOTE_NONE
+    return csv.reader(lines, delimiter=separator, quoting=quotes, strict=True, skipinitialspace=spaced)
 
 
 def _text(lines: Iterator[bytes], name: str) -> Iterator[str]:
@@ -117,7 +134,7 @@ def _text(lines: Iterator[bytes], name: str) -> Iterator[str]:
             raise InvalidArgumentError(f"{name} line {number}: not UTF-8: {error.reason}; {hint}") from None
 
 
-def _find_separator(kept: list[str], text: Iterator[str], where: str) -> str:
+def _find_separator(kept: list[str], text: Iterator[str], where: str, quoting: bool) -> str:
     """Find the separator that splits the header into several columns, and the first row into as many.
 
     Raises:
@@ -126,13 +143,13 @@ def _find_separator(kept: list[str], text: Iterator[str], where: str) -> str:
     wide = {}
     for separator in _SEPARATORS:
         if separator in kept[0] or '"' in kept[0]:  # A quoted name may span lines.
-            header = _first_rows(kept, text, separator, 1)
+            header = _first_rows(kept, text, separator, 1, quoting)
             if header and len(header[0]) > 1:
                 wide[separator] = len(header[0])
     if len(wide) > 1:
         fitting = {}
         for separator, width in wide.items():
-            rows = _first_rows(kept, text, separator, 2)
+            rows = _first_rows(kept, text, separator, 2, quoting)
             if len(rows) < 2 or len(rows[1]) == width:
                 fitting[separator] = width
         wide = fitting or wide
@@ -144,7 +161,9 @@ def _find_separator(kept: list[str], text: Iterator[str], where: str) -> str:
     return next(iter(wide), ",")
 
 
-def _first_rows(kept: list[str], text: Iterator[str], separator: str, count: int) -> list[list[str]]:
+def _first_rows(
+    kept: list[str], text: Iterator[str], separator: str, count: int, quoting: bool
+) -> list[list[str]]:
     """Parse the first rows with a separator. The lines that this reads are added to ``kept``."""
 
     def again() -> Iterator[str]:
@@ -156,11 +175,27 @@ def _first_rows(kept: list[str], text: Iterator[str], separator: str, count: int
                 kept.append(line)
             yield kept[at]
 
-    rows = (row for row in csv.reader(again(), delimiter=separator, strict=True) if any(map(str.strip, row)))
+    rows = (row for row in _reader(again(), separator, quoting) if any(map(str.strip, row)))
     try:
         return list(itertools.islice(rows, count))
     except csv.Error:
         return []
+
+
+def _looks_like_data(column: str) -> bool:
+    try:
+        parse_time(column)
+    except ValueError:
+        return _DATA.fullmatch(column) is not None
+    return True
+
+
+def _warn_of_joined_lines(row: list[str], where: str, dialect: Any) -> bool:
+    """Warn if plain quotes may have joined several lines of TSV, and return whether it has warned."""
+    is_doubtful = dialect.delimiter == "\t" and any("\n" in cell and "\t" in cell for cell in row)
+    if is_doubtful:
+        note(f"warning: {where}: quotes join several lines into one cell that has a tab; {_PLAIN_QUOTES}")
+    return is_doubtful
 
 
 def _check_names(columns: list[str], where: str, above: int) -> None:
@@ -184,31 +219,43 @@ def _check_names(columns: list[str], where: str, above: int) -> None:
 
 def _rows(reader: Any, width: int, name: str, above: int) -> Iterator[tuple[int, list[str]]]:
     begins = above + reader.line_num + 1
-    count = 0
+    count, has_warned = 0, False
     try:
         for row in reader:
+            ends = above + reader.line_num
+            if ends > begins and not has_warned:
+                has_warned = _warn_of_joined_lines(row, f"{name} line {begins}", reader.dialect)
             if row and (row[0].strip() or any(map(str.strip, row))):
                 if len(row) != width:
                     if len(row) < width or any(map(str.strip, row[width:])):
-                        raise _uneven(f"{name} line {begins}", len(row), width, begins, early=count < _EARLY)
+                        raise _uneven(name, begins, len(row), width, reader.dialect, early=count < _EARLY)
                     row = row[:width]  # noqa: PLW2901  (separators at the end)
                 yield begins, row
                 count += 1
-            begins = above + reader.line_num + 1
+            begins = ends + 1
     except csv.Error as error:
-        raise _unquoted(f"{name} line {begins}", error) from None
+        raise _unreadable(f"{name} line {begins}", error, reader.dialect) from None
 
 
-def _uneven(where: str, found: int, width: int, line: int, *, early: bool) -> InvalidArgumentError:
+def _uneven(
+    name: str, line: int, found: int, width: int, dialect: Any, *, early: bool
+) -> InvalidArgumentError:
     fields = counted(found, "field")
     names = counted(width, "column name")
     hint = "a separator inside a value needs quotes around it"
+    if dialect.quoting == csv.QUOTE_NONE:
+        hint = "with --no-quoting, a value cannot have the separator"
     if early:
         hint = f"if it has the column names: --title-lines {line - 1}; {hint}, or another --separator"
-    return InvalidArgumentError(f"{where}: {fields}, but {names}; {hint}")
+    if dialect.delimiter == "\t" and dialect.quoting != csv.QUOTE_NONE and found < width:
+        hint += f"; {_PLAIN_QUOTES}"
+    return InvalidArgumentError(f"{name} line {line}: {fields}, but {names}; {hint}")
 
 
-def _unquoted(where: str, error: csv.Error) -> InvalidArgumentError:
+def _unreadable(where: str, error: csv.Error, dialect: Any) -> InvalidArgumentError:
+    if dialect.quoting == csv.QUOTE_NONE:
+        return InvalidArgumentError(f"{where}: a cell is too long, or has a carriage return: {error}")
     return InvalidArgumentError(
-        f"{where}: a quote in the row that begins here is not closed, or not doubled inside a value: {error}"
+        f"{where}: a quote in the row that begins here is not closed, or not doubled inside a value: "
+        f"{error}; {_PLAIN_QUOTES}"
     )
