@@ -14,7 +14,7 @@ from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.replay_ops import check_deletable, follow_definition
 from holdfast.cluster.state.route_circles import check_group_closes_no_circle
 from holdfast.cluster.state.seek import clear_flow
-from holdfast.common.feature_levels import CAVEATS, REVISIONS
+from holdfast.common.feature_levels import ANY_LETTER_LIMIT, CAVEATS, REVISIONS
 from holdfast.errors import (
     FailedPreconditionError,
     GroupConflictError,
@@ -22,14 +22,11 @@ from holdfast.errors import (
     LimitExceededError,
     UnknownTopicError,
 )
+from holdfast.headers import MAX_OWN_BYTES
 from holdfast.storage import flow_keys, flows, groups, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Table, Writer
-from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
-
-#: The bytes that a dead letter may add to its record, for headers with its origin and its errors.
-DEAD_LETTER_ROOM = 16 << 10
 
 
 def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult:
@@ -46,6 +43,8 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
     has = None if row is None else definition_of(row)
     wanted = group_definition.check(group_definition.keeping_filter(op.definition, has))
     check_dead_letter_topic(w, wanted)
+    if context.level < ANY_LETTER_LIMIT.level:
+        _check_letter_limit(w, wanted)
     about = stored(row or GroupRow())
     # A write that changes nothing is never a conflict, because it may be a retry after a lost answer.
     if op.HasField("replaces") and op.replaces != about.revision and wanted != has:
@@ -107,28 +106,18 @@ def delete_group(context: EntryContext, op: log_pb2.DeleteGroupOp) -> log_pb2.Op
     return log_pb2.OpResult(more=not gone)
 
 
-def check_dead_letter_topic(r: Reader, definition: Definition, default_bytes: int = 0) -> None:
-    """Check that the dead-letter topic exists, and accepts the group's largest records plus headers.
-
-    Args:
-        default_bytes: the record limit of a topic that sets none, or 0 if it is unknown. If neither the
-            source nor the dead-letter topic sets a limit, the pair is accepted.
+def check_dead_letter_topic(r: Reader, definition: Definition) -> None:
+    """Check that the dead-letter topic exists. Its size limit does not apply to dead letters.
 
     Raises:
-        UnknownTopicError, InvalidArgumentError: field ``dead_letter_topic``.
+        UnknownTopicError: field ``dead_letter_topic``.
     """
     name = definition.dead_letter_topic
-    if not name:
-        return
-    dead = topics.find(r, name)
-    if dead is None:
+    if name and topics.find(r, name) is None:
         raise UnknownTopicError(
             f"no topic {name!r} to take dead letters; create it first",
             metadata={"field": "dead_letter_topic", "topic": name},
         )
-    for source in topics.scan_by_name(r):
-        if definition.reads(source.name):
-            _check_room_for(source, dead, default_bytes)
 
 
 def _forget_flows(w: Writer, group: str, step: int) -> bool:
@@ -152,17 +141,19 @@ def _forget_flows(w: Writer, group: str, step: int) -> bool:
     return len(held) < step and all(rest)
 
 
-def _check_room_for(source: TopicRow, dead: TopicRow, default_bytes: int) -> None:
-    if not source.max_record_bytes and not dead.max_record_bytes:
+def _check_letter_limit(r: Reader, definition: Definition) -> None:
+    """Refuse a dead-letter topic with a small size limit, as brokers up to release 0.8 do."""
+    dead = topics.find(r, definition.dead_letter_topic) if definition.dead_letter_topic else None
+    if dead is None or not (room := dead.max_record_bytes):
         return
-    largest = source.max_record_bytes or default_bytes
-    room = dead.max_record_bytes or default_bytes
-    if largest and room and room < largest + DEAD_LETTER_ROOM:
-        raise InvalidArgumentError(
-            f"dead_letter_topic {dead.name!r} takes records of {room} bytes; those of {source.name!r} may "
-            f"have {largest}, and {DEAD_LETTER_ROOM} more as dead letters: raise its max_record_bytes",
-            metadata={"field": "dead_letter_topic", "topic": dead.name, "source": source.name},
-        )
+    for source in topics.scan_by_name(r):
+        largest = source.max_record_bytes
+        if largest and room < largest + MAX_OWN_BYTES and definition.reads(source.name):
+            raise InvalidArgumentError(
+                f"dead_letter_topic {dead.name!r} takes records of {room} bytes; those of {source.name!r} "
+                f"may have {largest}, and {MAX_OWN_BYTES} more as dead letters: raise its max_record_bytes",
+                metadata={"field": "dead_letter_topic", "topic": dead.name, "source": source.name},
+            )
 
 
 def _check_change(

@@ -118,3 +118,8 @@ LEADERSHIPS = Feature(7, "noticing old snapshots needs")
 NARROWING = Feature(8, "checking several suspects at once needs")
 POSTPONING = Feature(8, "telling a postponed record from a failed one needs")
 GROUP_RATES = Feature(8, "a rate limit for a whole group needs")
+
+ANY_LETTER_LIMIT = Feature(9, "a dead-letter topic with a small size limit needs")
+#: A dead letter says that it was made of a dead letter, and groups skip and count it behind a pattern.
+NESTED_LETTERS = Feature(9, "skipping dead letters of dead letters needs")
+SPREAD_MERGES = Feature(9, "spreading merged transactions needs")

@@ -44,7 +44,6 @@ from holdfast.client.handlers.including import handlers_in
 from holdfast.client.handlers.job import Call
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.shared_member import combine
-from holdfast.client.handlers.starting import dead_letter_bytes
 from holdfast.client.handlers.subscriber import Handler, Options, Subscribe, subscriber
 from holdfast.client.model.cut import Cut
 from holdfast.client.model.encoding import Value, to_value
@@ -418,11 +417,10 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
                 first = first or row
         name = options.dead_letter or ""
         if name and options.create_dead_letter:
-            largest = first.max_record_bytes if first is not None else 0
             self._broker.need_topic(
                 name,
                 PARTITIONS if first is None else first.partitions,
-                max_record_bytes=dead_letter_bytes(largest),
+                max_record_bytes=0 if first is None else first.max_record_bytes,
             )
 
     def _make_used_topics(self, request: object) -> None:

@@ -120,7 +120,6 @@ async def test_a_file_that_is_not_toml_is_reported_with_its_line(bus):
 
 async def test_messages_name_the_keys_of_the_file(bus):
     for text, expected in {
-        'topics.rentals.max_record = "1024KiB"\ngroups.dunning.jitter = 0': "raise its max_record",
         'topics.rentals.max_record = "1GiB"': "max_record 1073741824 is over",
         'groups.g = {topics = "chores", max_backoff = "500ms"}': "first_backoff is 1s, more than max_backoff",
         'groups.dunning.dead_letter = "none"': "records go after attempts",

@@ -10,7 +10,6 @@ import pytest
 from holdfast.cluster.commands import encode_op
 from holdfast.errors import NoLeaderError
 from holdfast.records import encode_batch
-from holdfast.rpc.settings import Limits
 from holdfast.storage import acks, flow_keys, flows, groups, members, retries
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.members import MemberRow
@@ -97,33 +96,16 @@ async def test_a_group_is_created_changed_listed_and_deleted() -> None:
         ({"definition": definition(ack_timeout_ms=1)}, "INVALID_ARGUMENT", "ack_timeout_ms"),
         ({"definition": definition("t", "typo")}, "UNKNOWN_TOPIC", "topics"),
         ({"definition": definition(dead_letter_topic="typo")}, "UNKNOWN_TOPIC", "dead_letter_topic"),
-        ({"definition": definition(dead_letter_topic="small")}, "INVALID_ARGUMENT", "dead_letter_topic"),
-        (
-            {"definition": definition("large", dead_letter_topic="plain")},
-            "INVALID_ARGUMENT",
-            "dead_letter_topic",
-        ),
         ({"definition": definition(semantics=3)}, "GROUP_CONFLICT", "semantics"),
         ({"definition": definition(max_unacked=1), "create_only": True}, "GROUP_CONFLICT", "max_unacked"),
     ],
 )
 async def test_puts_that_are_refused(request_: dict[str, Any], reason: str, field: str) -> None:
-    async with Served(make_engine(), Limits(max_record_bytes=1 << 20)) as served:
+    async with Served(make_engine()) as served:
         await topic(served)
-        await topic(served, "plain")
-        await topic(served, "small", max_record_bytes=(1 << 20) + (16 << 10) - 1)
-        await topic(served, "large", max_record_bytes=(1 << 20) - (16 << 10) + 1)
         before = await put(served)
         assert await refused(put(served, **request_)) == (reason, field)
         assert await get(served) == before
-
-
-async def test_a_dead_letter_topic_is_accepted_when_neither_topic_has_a_size_limit() -> None:
-    async with Served(make_engine()) as served:
-        await topic(served)
-        await topic(served, "dead")
-        made = await put(served, definition=definition(dead_letter_topic="dead"))
-        assert made.definition.dead_letter_topic == "dead"
 
 
 async def test_a_deleted_topic_may_stay_in_a_definition_but_cannot_be_added() -> None:

@@ -34,7 +34,7 @@ from holdfast.client.publishing.merged_commits import MergedCommits
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
-from holdfast.common.feature_levels import BLAME
+from holdfast.common.feature_levels import ANY_LETTER_LIMIT, BLAME
 from holdfast.errors import (
     FailedPreconditionError,
     HoldfastError,
@@ -43,13 +43,12 @@ from holdfast.errors import (
     UnauthenticatedError,
     UnknownTopicError,
 )
+from holdfast.headers import MAX_OWN_BYTES
 from holdfast.text.sizes import counted
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
-#: A dead letter holds its record and the errors, so its topic must accept this many more bytes.
-_DEAD_LETTER_ROOM = 16 << 10
 #: A new group's backlog is worth a warning only from this size or age on, because publishers often start
 #: shortly before workers.
 _BACKLOG_RECORDS = 100
@@ -254,12 +253,10 @@ class Starter:
             if source is None:
                 return  # The handler waits for its topics, and then comes back here.
             partitions, largest = source
+            if largest and self.level and await self.level(ANY_LETTER_LIMIT.level) < ANY_LETTER_LIMIT.level:
+                largest += MAX_OWN_BYTES  # Without this room, such a cluster refuses the group.
             try:
-                await self.create_topic(
-                    name,
-                    partitions=partitions,
-                    max_record_bytes=dead_letter_bytes(largest),
-                )
+                await self.create_topic(name, partitions=partitions, max_record_bytes=largest)
             except TopicExistsError:
                 return  # Another worker has created the topic meanwhile.
             logger.info("made the dead-letter topic %s of group %s", name, options.group)
@@ -277,11 +274,6 @@ class Starter:
                     continue
                 return topic.partitions, topic.max_record_bytes
         return (0, 0) if any("*" in name or "?" in name for name in topics) else None
-
-
-def dead_letter_bytes(max_record_bytes: int) -> int:
-    """Return the record size limit of a dead-letter topic, given that of its source. 0 is the default."""
-    return max_record_bytes + _DEAD_LETTER_ROOM if max_record_bytes else 0
 
 
 @asynccontextmanager

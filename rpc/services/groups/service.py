@@ -95,7 +95,7 @@ class GroupsService(Service):
                 if topic not in known and topics.find(reader, topic) is None:
                     raise _missing(topic)
             check_start_cut(reader, request.name, definition)
-            check_dead_letter_topic(reader, definition, self._node.limits.max_record_bytes)
+            check_dead_letter_topic(reader, definition)
         op = log_pb2.Op()
         op.put_group.group = request.name
         op.put_group.definition.CopyFrom(group_definition.to_message(definition))

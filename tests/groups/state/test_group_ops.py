@@ -159,7 +159,8 @@ def test_a_group_that_only_committed_can_be_defined(replica: Replica) -> None:
     assert shown(replica).definition.ordering == KEY, "commits keep the definition"
 
 
-def test_dead_letters_need_a_topic_that_takes_them(replica: Replica) -> None:
+def test_the_size_limit_of_a_dead_letter_topic_matters_only_below_level_9() -> None:
+    replica = Replica(level=8)
     wanted = definition("t", "small", "big", attempts=3, dead_letter_topic="dead")
     facts = {"field": "dead_letter_topic", "topic": "dead"}
     assert replica.refused(put("g", wanted)) == ("UNKNOWN_TOPIC", facts)
@@ -169,9 +170,8 @@ def test_dead_letters_need_a_topic_that_takes_them(replica: Replica) -> None:
     replica.topic("big", max_record_bytes=20_001 - (16 << 10))
     reason, facts = replica.refused(put("h", wanted))
     assert (reason, facts["field"], facts["source"]) == ("INVALID_ARGUMENT", "dead_letter_topic", "big")
-    replica.do(delete("dead"))
-    replica.topic("dead")
-    replica.do(put("h", wanted))  # neither side is known here: a broker's own limit is
+    replica.follow(9)
+    replica.do(put("h", wanted))
 
 
 def test_definitions_that_make_no_sense(replica: Replica) -> None:

@@ -90,7 +90,7 @@ async def test_a_new_version_updates_its_group(site):
         await site.until(lambda: seen == [2])
     assert (await site.bus.group("billing")).definition.retry.attempts == 5
     dead = await site.bus.topic("dead")
-    assert (dead.partitions, dead.max_record_bytes) == (2, 1000 + 16384)
+    assert (dead.partitions, dead.max_record_bytes) == (2, 1000)
 
 
 async def test_a_handler_waits_for_a_missing_topic(site, caplog):

@@ -157,7 +157,6 @@ def test_only_the_brokers_judge_the_size_of_a_task(django_bus, backend):
     topic = task.get_backend().task_queues.topic("default")
     with transaction.atomic():
         task.enqueue(LARGE)
-        bus.change_topic(topic.replace("default", "dead"), max_record_bytes=3 << 20)
         bus.change_topic(topic, max_record_bytes=2 << 20)
     django_bus.settle()
     assert [len(text) for text in entries()] == [len(LARGE)]
