@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from dataclasses import dataclass, field
-from itertools import count
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.schedules import find_schedule
@@ -22,6 +22,8 @@ from holdfast.v1 import log_pb2, records_pb2
 STEP_RECORDS = 256
 STEP_BYTES = 1 << 20
 _STEPS = 4
+#: Topics share this many counters of turns, so that deleted topics leave nothing behind.
+_TURN_COUNTERS = 1_024
 
 #: A record with its due time.
 _Timed = tuple[int, records_pb2.Record]
@@ -63,7 +65,9 @@ class TimerPlanner:
         self._held: dict[int, int] = {}
         #: Topics take turns, so that the overdue records of one topic do not hold up the others.
         self._last_topic = 0
-        self._keyless = count()
+        #: This counts the records without a key by topic. With one count, two topics that fire alternately
+        #: would each use only half of their partitions.
+        self._keyless = Counter[int]()
 
     def hold(self, topic_id: int, until_us: int) -> None:
         """Leave the timers of a topic alone until a time."""
@@ -95,17 +99,21 @@ class TimerPlanner:
         return steps
 
     def encode(self, step: Step) -> bytes:
-        """Frame the operation of a step. Its records without a key share a partition, to stay in order."""
+        """Frame the operation of a step. Its records without a key go to the partitions in turn."""
         op = log_pb2.Op(fire=step.op)
         op.fire.append.topic_id = step.topic_id
         if step.topic is None:
             return encode_op(op)
         partitions = step.topic.partitions
-        keyless = next(self._keyless) % partitions
+        counter = step.topic_id % _TURN_COUNTERS
         spread: dict[int, list[_Timed]] = {}
         for timed in sorted(step.records, key=lambda each: each[0]):
-            key = timed[1].key
-            spread.setdefault(partition_for(key, partitions) if key else keyless, []).append(timed)
+            if key := timed[1].key:
+                partition = partition_for(key, partitions)
+            else:
+                partition = self._keyless[counter] % partitions
+                self._keyless[counter] += 1
+            spread.setdefault(partition, []).append(timed)
         batches = []
         for partition, timeds in spread.items():
             times = [due_us for due_us, _ in timeds]

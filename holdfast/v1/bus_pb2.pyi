@@ -976,16 +976,18 @@ class DelayOutcome(_message.Message):
     def __init__(self, name: _Optional[str] = ..., due_at_us: _Optional[int] = ..., was_waiting: bool = ...) -> None: ...
 
 class TopicRecords(_message.Message):
-    __slots__ = ("topic", "records", "batches", "idempotency_keys")
+    __slots__ = ("topic", "records", "batches", "idempotency_keys", "part_sizes")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     IDEMPOTENCY_KEYS_FIELD_NUMBER: _ClassVar[int]
+    PART_SIZES_FIELD_NUMBER: _ClassVar[int]
     topic: str
     records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
     batches: _containers.RepeatedCompositeFieldContainer[PartitionBatch]
     idempotency_keys: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    part_sizes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., part_sizes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Consumed(_message.Message):
     __slots__ = ("group", "session", "offsets", "places")

@@ -225,3 +225,16 @@ def test_a_change_is_refused_if_rights_were_checked_for_another_topic(replica):
     replica.do(set_schedule())
     assert replica.refused(set_schedule(topic_id=other, topic="other"))[0] == "UNAVAILABLE"
     assert replica.refused(delete_schedule(topic_id=other))[0] == "UNAVAILABLE"
+
+
+@pytest.mark.parametrize("at_once", [1, 8])
+def test_records_without_a_key_take_turns_among_the_partitions_of_their_topic(at_once):
+    replica, planner = Replica(), TimerPlanner()
+    topic_ids = [replica.topic(name, partitions=4) for name in "ab"]
+    for _ in range(8 // at_once):
+        for topic_id in topic_ids:
+            replica.do(delay(*[(str(n), T0, b"job") for n in range(at_once)], topic_id=topic_id))
+        for step in planner.plan(replica.w, T0):
+            replica.do(planner.encode(step))
+    ends = [partitions.read_state(replica.w, each, n) for each in topic_ids for n in range(4)]
+    assert [state and state.next_offset for state in ends] == [2] * 8

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import Counter
 
 import pytest
 
@@ -14,6 +15,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.errors import (
     DeadlineExceededError,
     DuplicateKeysError,
+    InvalidArgumentError,
     NoLeaderError,
     OutcomeUnknownError,
     OverloadedError,
@@ -22,6 +24,7 @@ from holdfast.errors import (
     StorageFullError,
     UnavailableError,
 )
+from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.v1 import bus_pb2
 from tests.support.sim_stage import OPTIONS, Stage, play
 
@@ -416,3 +419,50 @@ def test_calls_take_effect_once_and_in_order_despite_lost_answers_and_crashes(wi
         stage.until(task)
     finally:
         stage.front.close()
+
+
+async def test_a_burst_of_transactions_without_keys_is_spread_and_each_stays_in_one_partition(bus, wire):
+    await bus.create_topic("jobs", partitions=4)
+
+    async def job(number):
+        async with bus.transaction() as tx:
+            # Every other transaction has only keys, and must not use up a partition's turn.
+            for step in "ab":
+                tx.publish("jobs", f"{number}{step}", key="k" if number % 2 else None)
+        return tx.result.acks
+
+    acks = await asyncio.gather(*map(job, range(41)))
+    assert max(wire.sizes) == 80
+    stored = {(each.partition, each.offset): each.value.decode() async for each in bus.replay("jobs")}
+    for number, (first, second) in enumerate(acks):
+        assert (second.partition, second.offset) == (first.partition, first.offset + 1)
+        assert stored[first.partition, first.offset] == f"{number}a"
+    assert Counter(first.partition for first, _ in acks[2::2]) == dict.fromkeys(range(4), 5)
+    assert len({first.partition for first, _ in acks[1::2]}) == 1
+
+
+@pytest.mark.parametrize(("first", "second", "used"), [(9, 9, 2), (8, 8, 1), (8, 9, 1), (9, 8, 2)])
+async def test_a_repeated_merge_is_told_its_places_at_any_level(bus, wire, monkeypatch, first, second, used):
+    async def send_twice(request, send, tries):
+        for level in (first, second):
+            monkeypatch.setattr(FeatureLevel, "present", level)
+            response = await send()
+        assert response.repeated_call
+        return response
+
+    wire.fault = send_twice
+    acks = await asyncio.gather(*[commit(bus, str(number)) for number in range(9)])
+    stored = {(each.partition, each.offset): int(each.value) async for each in bus.replay("t")}
+    assert [stored[ack.partition, ack.offset] for (ack,) in acks] == list(range(9)) == sorted(stored.values())
+    assert len({ack.partition for (ack,) in acks[1:]}) == used
+
+
+@pytest.mark.parametrize("sizes", [[2], [1, 0], [1 << 31, 1 << 31, 1]])
+async def test_part_sizes_that_do_not_fit_the_records_are_refused(bus, wire, sizes):
+    def spoil(request, send, tries):
+        request.appends[0].part_sizes.extend(sizes)
+        return send()
+
+    wire.fault = spoil
+    with pytest.raises(InvalidArgumentError, match="add up to 1 records"):
+        await commit(bus, "a")

@@ -376,6 +376,10 @@ class Transaction:
             self._order += [(topic, len(self._topics[topic].records) + at) for topic, at in part._order]
             for topic, records in part._topics.items():
                 self._topics[topic].MergeFrom(records)
+                # A handler's merges are small and follow each other, so they are spread as wholes. Dividing
+                # them would cost the brokers a batch for almost every record.
+                if not part._consumed:
+                    self._topics[topic].part_sizes.append(len(records.records))
                 _align_keys(self._topics[topic], len(records.idempotency_keys))
             for _, consumed in part._consumed.values():
                 for record in consumed.values():

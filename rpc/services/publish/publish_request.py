@@ -8,7 +8,7 @@ records is encoded here.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Protocol
 
@@ -151,13 +151,16 @@ class PublishEncoder:
         self._check_total(blobs)
         return Prepared(encode_op(op, blobs), spread, appended=op.append)
 
-    def keyed(self, request: bus_pb2.PublishRequest, topic: TopicFacts, *, keyless: int) -> KeyedPublish:
+    def keyed(
+        self, request: bus_pb2.PublishRequest, topic: TopicFacts, *, keyless: int, parts: Sequence[int] = ()
+    ) -> KeyedPublish:
         """Prepare a request's records, with or without idempotency keys, for the caller's own operation.
 
         The caller must check their total size.
 
         Args:
             keyless: decides which partition takes the records without a key.
+            parts: the sizes of the merged transactions that the records come from; see ``_spread``.
 
         Raises:
             HoldfastError: as ``prepare``.
@@ -172,7 +175,7 @@ class PublishEncoder:
         elif request.records:
             keys = request.idempotency_keys[:] or [b""] * len(request.records)
             check_keys("idempotency_keys", keys, len(request.records))
-            op, blobs, _, numbers = self._append_records(request, topic, keyless)
+            op, blobs, _, numbers = self._append_records(request, topic, keyless, parts)
             batches = zip(op.append.batches, blobs, strict=True)
             found = KeyedPublish(topic.id, topic.schema_revision, batches, numbers, keys)
         else:
@@ -259,13 +262,17 @@ class PublishEncoder:
         return op, blobs, keyed
 
     def _append_records(
-        self, request: bus_pb2.PublishRequest, topic: TopicFacts, keyless: int | None = None
+        self,
+        request: bus_pb2.PublishRequest,
+        topic: TopicFacts,
+        keyless: int | None = None,
+        parts: Sequence[int] = (),
     ) -> tuple[log_pb2.Op, list[bytes], list[int], Iterable[list[int]]]:
         """Return the operation, its batches, the partition of each record, and the records of each batch."""
         # ``map`` extracts a field from all records in C, which is faster than a Python loop over the records.
         records = list(request.records)
         keys = list(map(_KEY, records))
-        spread = self._spread(request, topic, keys, keyless)
+        spread = self._spread(request, topic, keys, keyless, parts)
         groups: dict[int, list[int]] = {}
         for position, partition in enumerate(spread):
             groups.setdefault(partition, []).append(position)
@@ -301,11 +308,17 @@ class PublishEncoder:
         return op, blobs, spread, groups.values()
 
     def _spread(
-        self, request: bus_pb2.PublishRequest, topic: TopicFacts, keys: list[bytes], keyless: int | None
+        self,
+        request: bus_pb2.PublishRequest,
+        topic: TopicFacts,
+        keys: list[bytes],
+        keyless: int | None,
+        parts: Sequence[int],
     ) -> list[int]:
         """Return the partition of each record.
 
         Records without a key share one partition, which is chosen by ``keyless`` or else round-robin.
+        With ``parts``, each part that has such records uses the next partition.
         """
         partitions = topic.partitions
         if request.HasField("partition"):
@@ -316,7 +329,15 @@ class PublishEncoder:
             # Sequence numbers count per partition, so a retry must go to the same partition.
             raise invalid("partition", "records with a producer_id need the partition they go to")
         turn = (next(self._turn) if keyless is None else keyless) % partitions
-        return [partition_for(key, partitions) if key else turn for key in keys]
+        if not parts or all(keys):
+            return [partition_for(key, partitions) if key else turn for key in keys]
+        spread: list[int] = []
+        for size in parts:
+            own = keys[len(spread) : len(spread) + size]
+            spread += [partition_for(key, partitions) if key else turn for key in own]
+            if not all(own):
+                turn = (turn + 1) % partitions
+        return spread
 
     def _check_total(self, blobs: Iterable[bytes]) -> None:
         size = sum(map(len, blobs))

@@ -10,13 +10,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.group_definition import Ordering
 from holdfast.cluster.names import check_name
 from holdfast.cluster.state.group_view import definition_of
+from holdfast.common.feature_levels import SPREAD_MERGES
 from holdfast.common.priorities import Priority, priority_of
 from holdfast.errors import (
     AlreadySettledError,
@@ -200,7 +201,7 @@ class TransactService(Service):
                 # ``_settle`` has claimed the records, so their leases cannot expire while admission waits.
                 with self._at_work(request.transaction_id):
                     ticket = await self._admit(request, deadline)
-                transaction = Transaction(request, rows, consume, self._encoder, self._state)
+                transaction = self._prepare(request, rows, consume)
                 if any(topic.schema_revision for topic in ticket.topics):
                     await self._check_schemas(
                         request, transaction, {topic.name: topic for topic in ticket.topics}, deadline
@@ -328,11 +329,21 @@ class TransactService(Service):
             result = log_pb2.TransactResult.FromString(known)
             if all(name in rows for name in written_topics(request)):
                 with suppress(HoldfastError):
-                    return _recall(reader, Transaction(request, rows, (), self._encoder, self._state), result)
+                    return _recall(reader, self._prepare(request, rows, ()), result)
         # Answer without each record's position, which can no longer be determined.
         response = bus_pb2.TransactResponse(appends=result.appends, repeated_call=True, delays=result.delays)
         name_outcomes(response, request)
         return response
+
+    def _prepare(
+        self,
+        request: bus_pb2.TransactRequest,
+        rows: Mapping[str, TopicRow],
+        consume: Sequence[log_pb2.SettleOp],
+    ) -> Transaction:
+        is_merged = any(item.part_sizes for item in request.appends)
+        spreads = is_merged and self._node.level.present >= SPREAD_MERGES.level
+        return Transaction(request, rows, consume, self._encoder, self._state, spreads=spreads)
 
     async def _find(self, name: str, deadline: float) -> TopicRow:
         return await self._topics.find(name, _until(deadline))

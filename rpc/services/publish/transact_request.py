@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import xxhash
 
@@ -42,6 +42,8 @@ def check_request(request: bus_pb2.TransactRequest, limits: StateLimits) -> None
         raise invalid("appends", "a topic is named twice; put all its records into one entry")
     size = 0
     for item in request.appends:
+        if item.part_sizes and (sum(item.part_sizes) != len(item.records) or 0 in item.part_sizes):
+            raise invalid("part_sizes", f"they must be positive, and add up to {len(item.records)} records")
         size += sum([len(record.value) for record in item.records]) + sum(
             [len(b.batch) for b in item.batches]
         )
@@ -67,6 +69,7 @@ class Transaction:
         consume: what it settles.
         encoder: checks and encodes records as those of a publish.
         limits: the limits of the state machine.
+        spreads: follow ``part_sizes``. Every broker must know that field, as any may answer a repeated call.
 
     Raises:
         HoldfastError: what a publish of its records would be refused with.
@@ -80,7 +83,10 @@ class Transaction:
         consume: Sequence[log_pb2.SettleOp],
         encoder: PublishEncoder,
         limits: StateLimits,
+        *,
+        spreads: bool,
     ) -> None:
+        self._encoder = encoder
         self._id = request.transaction_id
         self._request = request
         self._delays, self._delayed_records = encode_delays(request, topics, encoder)
@@ -90,12 +96,13 @@ class Transaction:
         self._topics = [topics[item.topic] for item in request.appends]
         # Derive the partition for keyless records from the transaction's id, so that a repeated call chooses
         # the same partition as the first call.
-        keyless = xxhash.xxh3_64_intdigest(self._id)
+        self._keyless = xxhash.xxh3_64_intdigest(self._id)
         self.keyed: list[KeyedPublish] = []
         #: This says for each topic whether the response lists the place of each record.
         self._placed: list[bool] = []
         for item, topic in zip(request.appends, self._topics, strict=True):
-            self.keyed.append(encoder.keyed(as_publish(item), topic, keyless=keyless))
+            sizes = item.part_sizes if spreads else ()
+            self.keyed.append(encoder.keyed(as_publish(item), topic, keyless=self._keyless, parts=sizes))
             self._placed.append(bool(item.records) or any(batch.idempotency_keys for batch in item.batches))
         parts = [part for keyed in self.keyed for part in keyed.parts]
         if len(parts) > limits.max_batches_per_append:
@@ -182,12 +189,23 @@ class Transaction:
         done = {item.topic: item for item in result.appends}
         response = bus_pb2.TransactResponse(repeated_call=True, delays=result.delays)
         name_outcomes(response, self._request)
-        for topic, keyed, placed in zip(self._topics, self.keyed, self._placed, strict=True):
+        items = zip(self._request.appends, self._topics, self.keyed, self._placed, strict=True)
+        for item, topic, keyed, placed in items:
             acks = done[topic.name].acks if topic.name in done else ()
             added = response.appends.add(topic=topic.name, acks=acks)
-            if placed and _place_again(keyed, topic.id, acks, find):
-                added.positions.extend(keyed.response().positions)
+            for layout in self._layouts(item, topic, keyed) if placed else ():
+                if _place_again(layout, topic.id, acks, find):
+                    added.positions.extend(layout.response().positions)
+                    break
         return response
+
+    def _layouts(
+        self, item: bus_pb2.TopicRecords, topic: TopicFacts, keyed: KeyedPublish
+    ) -> Iterator[KeyedPublish]:
+        """Yield the ways in which an earlier call, at any feature level, may have divided the records."""
+        yield keyed
+        for sizes in ((), item.part_sizes) if item.part_sizes else ():
+            yield self._encoder.keyed(as_publish(item), topic, keyless=self._keyless, parts=sizes)
 
     def _waiting(self) -> list[KeyedPublish]:
         return [keyed for keyed in self.keyed if keyed.left]
