@@ -101,6 +101,10 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
         """Tell whether the group reads the topic of this name."""
         return topic in self.topics or (fits_any(topic, self.patterns) and not fits_any(topic, self.exclude))
 
+    def skips_nested(self, topic: str) -> bool:
+        """Tell whether the group skips the nested dead letters of a topic, which it does behind a pattern."""
+        return bool(self.patterns) and topic not in self.topics
+
     def lacks(self, sources: Iterable[str]) -> list[str]:
         """Return those of these topics and patterns that the group does not read."""
         return sorted(name for name in {*sources} - {*self.topics, *self.patterns} if not self.reads(name))

@@ -28,6 +28,9 @@ DEAD_GENERATION = DEAD + "generation"
 DEAD_REDRIVES = DEAD + "redrives"
 #: The named replay in which the record failed. The header is absent if the record failed in live delivery.
 DEAD_REPLAY = DEAD + "replay"
+#: From feature level 9 on, the record that failed was itself a dead letter. The value is the topic that the
+#: new letter was appended to.
+DEAD_NESTED = DEAD + "nested"
 #: Releases before 0.4 wrote this JSON object, which counts the `errors` and `headers` that did not fit.
 DEAD_CUT = DEAD + "cut"
 

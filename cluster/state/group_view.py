@@ -46,6 +46,8 @@ def group_message(
         found.filter_errors.CopyFrom(about.filter_errors)
     if about.HasField("missed_records"):
         found.missed_records.CopyFrom(about.missed_records)
+    if about.HasField("skipped_letters"):
+        found.skipped_letters.CopyFrom(about.skipped_letters)
     if members:
         _add_members(reader, found)
     if partitions:

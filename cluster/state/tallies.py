@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_rules import FlowEdit
 from holdfast.cluster.state.group_view import stored
-from holdfast.storage import bits, groups
+from holdfast.common.feature_levels import NESTED_LETTERS
+from holdfast.storage import bits, groups, topics
 from holdfast.v1 import groups_pb2, log_pb2
 
 _MAX_COUNT = (1 << 64) - 1
@@ -41,6 +42,13 @@ def store_tallies(context: EntryContext, op: log_pb2.SettleOp, counts: Counter[i
         about.filter_errors.count += failed
         about.filter_errors.last_error = op.filter_failure.last_error
         about.filter_errors.last_error_at_us = context.time_us
+    if (nested := counts[log_pb2.TALLY_NESTED_LETTER]) and context.level >= NESTED_LETTERS.level:
+        about.skipped_letters.count += nested
+        about.letter_skipped_at = context.index
+        for flow in op.flows:
+            has_nested = any(each.tally == log_pb2.TALLY_NESTED_LETTER for each in flow.tallies)
+            if has_nested and (topic := topics.read(context.w, flow.topic_id)):
+                about.skipped_letters.last_topic = topic.name
     groups.write(context.w, op.group, replace(row, definition=about.SerializeToString(deterministic=True)))
 
 

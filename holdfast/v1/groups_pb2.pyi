@@ -41,6 +41,7 @@ class RecordCaveat(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RECORD_CAVEAT_AT_MOST_ONCE: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_DELETION: _ClassVar[RecordCaveat]
     RECORD_CAVEAT_MISSED: _ClassVar[RecordCaveat]
+    RECORD_CAVEAT_NESTED_LETTER: _ClassVar[RecordCaveat]
 
 class RecordStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -98,6 +99,7 @@ RECORD_CAVEAT_DISCARDED: RecordCaveat
 RECORD_CAVEAT_AT_MOST_ONCE: RecordCaveat
 RECORD_CAVEAT_DELETION: RecordCaveat
 RECORD_CAVEAT_MISSED: RecordCaveat
+RECORD_CAVEAT_NESTED_LETTER: RecordCaveat
 RECORD_STAGE_UNSPECIFIED: RecordStage
 RECORD_STAGE_NOT_DELIVERED: RecordStage
 RECORD_STAGE_DELIVERED: RecordStage
@@ -124,7 +126,7 @@ BOTTLENECK_FAILING: Bottleneck
 BOTTLENECK_RATE_LIMIT: Bottleneck
 
 class Group(_message.Message):
-    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics", "position", "warnings")
+    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics", "position", "warnings", "skipped_letters")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -140,6 +142,7 @@ class Group(_message.Message):
     DROPPED_TOPICS_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_LETTERS_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: _bus_pb2.GroupDefinition
     generation: int
@@ -155,7 +158,16 @@ class Group(_message.Message):
     dropped_topics: _containers.RepeatedScalarFieldContainer[str]
     position: str
     warnings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ..., missed_records: _Optional[_Union[MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ..., position: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+    skipped_letters: SkippedLetters
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ..., missed_records: _Optional[_Union[MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ..., position: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., skipped_letters: _Optional[_Union[SkippedLetters, _Mapping]] = ...) -> None: ...
+
+class SkippedLetters(_message.Message):
+    __slots__ = ("count", "last_topic")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    LAST_TOPIC_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    last_topic: str
+    def __init__(self, count: _Optional[int] = ..., last_topic: _Optional[str] = ...) -> None: ...
 
 class Redeliveries(_message.Message):
     __slots__ = ("cause", "count", "last_at_us")

@@ -21,6 +21,7 @@ class Tally(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     TALLY_UNSPECIFIED: _ClassVar[Tally]
     TALLY_FILTER_ERROR: _ClassVar[Tally]
     TALLY_HANDLED: _ClassVar[Tally]
+    TALLY_NESTED_LETTER: _ClassVar[Tally]
 
 class RetryCause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -55,6 +56,7 @@ class AddressKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
 TALLY_UNSPECIFIED: Tally
 TALLY_FILTER_ERROR: Tally
 TALLY_HANDLED: Tally
+TALLY_NESTED_LETTER: Tally
 RETRY_CAUSE_UNSPECIFIED: RetryCause
 RETRY_CAUSE_NACK: RetryCause
 RETRY_CAUSE_EXPIRED: RetryCause
@@ -512,7 +514,7 @@ class GroupFloor(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries", "revision")
+    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries", "revision", "skipped_letters", "letter_skipped_at")
     class MissedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -534,6 +536,8 @@ class GroupRow(_message.Message):
     MISSED_RECORDS_FIELD_NUMBER: _ClassVar[int]
     REDELIVERIES_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    LETTER_SKIPPED_AT_FIELD_NUMBER: _ClassVar[int]
     definition: _bus_pb2.GroupDefinition
     implicit: bool
     created_at_us: int
@@ -548,7 +552,9 @@ class GroupRow(_message.Message):
     missed_records: _groups_pb2.MissedRecords
     redeliveries: _containers.RepeatedCompositeFieldContainer[_groups_pb2.Redeliveries]
     revision: int
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
+    skipped_letters: _groups_pb2.SkippedLetters
+    letter_skipped_at: int
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., skipped_letters: _Optional[_Union[_groups_pb2.SkippedLetters, _Mapping]] = ..., letter_skipped_at: _Optional[int] = ...) -> None: ...
 
 class PutGroupOp(_message.Message):
     __slots__ = ("group", "definition", "create_only", "implicit", "replaces")

@@ -358,8 +358,8 @@ def _groups(meter: Instruments) -> dict[type, Handler]:
     skipped = meter.create_counter(
         "holdfast.group.skipped",
         "{record}",
-        "Records that a filter skipped, by group and reason (filtered, filter_error if the condition"
-        " failed, or failed_deletion if the handler failed on a tombstone)",
+        "Records that a group skipped, by group and reason (filtered, filter_error if the condition failed,"
+        " failed_deletion if the handler failed on a tombstone, or nested_letter)",
     )
     diverged = meter.create_counter(
         "holdfast.group.disproved",

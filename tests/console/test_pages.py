@@ -648,3 +648,12 @@ async def test_the_lists_of_stuck_records_and_dead_letters_label_key_and_tenant(
         await (await anext(records)).reject("never")
     assert "Key 5 Tenant acme" in words(await get(world, "/groups/billing"))
     assert f"Key 7 Tenant {MARKUP}" in words(await get(world, "/dead-letters/dead"))
+
+
+@pytest.mark.slow
+async def test_a_groups_page_shows_the_dead_letters_that_its_pattern_skipped(world):
+    await world.bus.create_topic("orders.dead", partitions=1)
+    await world.bus.publish("orders.dead", "bad", headers={"holdfast-dead-nested": "orders.dead"})
+    assert not await world.bus.receive("audit", wait=0, definition=GroupDefinition(patterns=["orders.*"]))
+    await world.test.advance(1)
+    assert "skipped 1 nested dead letter, last in orders.dead" in (await world.http.get("/groups/audit")).text

@@ -70,6 +70,7 @@ def check(record: Plain) -> None:
 def test_a_record_at_a_limit_stays_whole_and_within_it_through_redrives(limit: str) -> None:
     record = original = AT_THE_LIMITS[limit]
     for _ in range(3):
+        check(make(make(record, DEATH), LONGEST, into="d" * 249))
         letter = make(record, LONGEST)
         assert read(letter).death == LONGEST
         check(letter)  # so that an export of dead letters can be imported

@@ -27,13 +27,16 @@ from .reference import (
     COMPACTED,
     CONDITIONS,
     GROUP_LETTERS,
+    LETTERS,
     ORDERS,
     PRICES,
+    REVIEW_LETTERS,
     ROUTE_LETTERS,
     SOURCES,
     TARGETS,
     TOPICS,
     Group,
+    LetterGroup,
     Model,
     Record,
     Route,
@@ -50,6 +53,12 @@ ROUTES = {
     "gather": ("shop.*", (*SOURCES, GROUP_LETTERS), ("ledger", "archive")),
     "replicate": (PRICES, (PRICES,), ("mirror", "mirror")),
     "alert": (GROUP_LETTERS, (GROUP_LETTERS,), ("triage", "triage")),
+}
+#: The groups that read dead letters, each with its definition, and the topics that this stands for.
+LETTER_GROUPS = {
+    "review": ({"patterns": ["s*.dead"], "dead_letter": REVIEW_LETTERS}, (GROUP_LETTERS,)),
+    "by-pattern": ({"patterns": ["*.dead"]}, LETTERS),
+    "by-name": ({"patterns": ["*.dead"], "topics": [REVIEW_LETTERS]}, LETTERS),
 }
 #: A window is given by days, or by cuts, which are counted back from the latest.
 EVERYTHING = ("day", None, None)
@@ -103,6 +112,7 @@ class Shop(RuleBasedStateMachine):
         #: Each cut, with the model's index and the virtual time at which it was taken.
         self._cuts = []
         self._expired = set()
+        self._letter_groups = {}
         #: The model's index at the last deletion of each topic.
         self._deleted_at = {}
         self._worker, self._tables = AsyncExitStack(), AsyncExitStack()
@@ -332,6 +342,24 @@ class Shop(RuleBasedStateMachine):
         async for letter, topic, chosen in self._letters(key):
             assert (await self.bus.discard_dead_letters(topic, chosen)).discarded == 1
             letter.listed = False
+
+    @step(needs=lambda self: self.model.stored(GROUP_LETTERS), keys=one_of("abc", "a", "bc"))
+    async def review(self, keys="abc"):
+        """Let one group reject the dead letters of some keys, and two others read all dead-letter topics."""
+        for name, (options, topics) in LETTER_GROUPS.items():
+            if name not in self._letter_groups:
+                self._letter_groups[name] = LetterGroup(name, topics=topics, named=options.get("topics", ()))
+                await self.bus.put_group(name, holdfast.GroupDefinition(ordering="none", **options))
+            group, rejected = self._letter_groups[name], keys if name == "review" else ""
+            member = Member(self.system, Group(name), dict.fromkeys(rejected, "reject"))
+            await member.receive()
+            # Records of different keys die in any order, so their offsets are not compared.
+            found, expected = (
+                sorted(seen._replace(offset=0) for seen in each)
+                for each in (member.live, from_model(self.model.review(group, rejected)))
+            )
+            assert found == expected, f"the dead letters that {name} gets"
+            await status.check_letter_group(self.bus, self.model, group)
 
     # Steps that only look
 

@@ -11,7 +11,9 @@ from dataclasses import dataclass, field
 ORDERS, PRICES, GROUP_LETTERS, ROUTE_LETTERS = "shop.orders", "shop.prices", "shop.dead", "routes.dead"
 SOURCES = (ORDERS, PRICES)
 TARGETS = ("ledger", "archive", "mirror", "triage")
-TOPICS = (*SOURCES, GROUP_LETTERS, ROUTE_LETTERS, *TARGETS)
+REVIEW_LETTERS = "review.dead"
+LETTERS = (GROUP_LETTERS, ROUTE_LETTERS, REVIEW_LETTERS)
+TOPICS = (*SOURCES, *LETTERS, *TARGETS)
 COMPACTED = (PRICES, "mirror")
 
 #: Each condition of the product's language, with the same test in Python.
@@ -44,6 +46,10 @@ class Record:
     @property
     def is_deletion(self):
         return self.topic in COMPACTED and not self.value
+
+    @property
+    def is_nested_letter(self):
+        return self.topic in LETTERS and self.original.topic in LETTERS
 
     def copy(self, addressee=""):
         return Record(self.event, self.key, self.value, self.day, original=self, addressee=addressee)
@@ -114,6 +120,14 @@ class Group(Reader):
     replay: Reader | None = None
     #: From this index on, no seek, discard or new filter can make the brokers unsure about a record.
     sure_from: int = 0
+
+
+@dataclass
+class LetterGroup(Reader):
+    """Reads dead-letter topics: those in ``named`` by their names, and the others through a pattern."""
+
+    topics: tuple = ()
+    named: tuple = ()
 
 
 @dataclass
@@ -353,6 +367,21 @@ class Model:
                     self._give_up(route, record, ROUTE_LETTERS)
                 else:
                     route.put(record, verdict)
+
+    def review(self, group, rejected=""):
+        """Return what a group of dead letters delivers to a member that rejects some keys."""
+        delivered = []
+        for record in self.stored(*group.topics):
+            if record in group.states:
+                continue
+            if record.is_nested_letter and record.topic not in group.named:
+                group.put(record, "filtered")
+                continue
+            delivered.append(record)
+            group.put(record, "dead" if record.key in rejected else "handled")
+            if record.key in rejected:
+                self.append(REVIEW_LETTERS, record.copy())
+        return delivered
 
     def listed(self, *topics):
         stored = self.stored(*topics)

@@ -1,7 +1,7 @@
 """Checks that no counter, list or answer of ``where`` contradicts the state of a record in the model."""
 
 from .readers import event_of
-from .reference import GROUP_LETTERS, ROUTE_LETTERS, SOURCES, WAITING
+from .reference import GROUP_LETTERS, REVIEW_LETTERS, ROUTE_LETTERS, SOURCES, WAITING
 
 #: The states of which each answer of ``where`` is true. Other caveats say that the brokers cannot know.
 GROUP_WORDS = {
@@ -47,6 +47,18 @@ async def check_group(bus, model, group):
     assert bool(info.last_filter_error) == bool(group.filter_errors), "the last filter error"
     assert info.missed >= group.counts["needed"], "what a group missed"
     assert info.missed <= group.counts["missed"] + group.counts["gaps"], "a group counts too much as missed"
+
+
+async def check_letter_group(bus, model, group):
+    info = await bus.group(group.name)
+    assert info.skipped_letters == group.counts["filtered"], "the count of skipped dead letters"
+    assert not sum(lag.records for lag in await bus.lag(group.name)), f"the lag of {group.name}"
+    if REVIEW_LETTERS in group.topics:
+        async for record in bus.replay(REVIEW_LETTERS):
+            found = await bus.find_record(REVIEW_LETTERS, 0, record.offset)
+            (answer,) = (each for each in found.groups if each.group == group.name)
+            (state,) = {group.states[each] for each in model.stored(REVIEW_LETTERS)}
+            assert answer.caveat == {"filtered": "nested letter", "handled": None}[state], "where"
 
 
 async def check_replay(bus, replay):

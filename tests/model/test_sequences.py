@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from .machine import LARGE, NAN, SMALL, TEXT, Shop
-from .reference import ORDERS, PRICES
+from .reference import ORDERS, PRICES, TOPICS
 
 ABOVE_FIVE = "json.n > 5"
 
@@ -188,3 +188,14 @@ def test_parked_and_waiting_records_are_given_up_with_their_object(ordering):
         shop.read(ORDERS, ("cut", 1, None))
         shop.redrive()
         shop.erase((ORDERS,), "c")
+
+
+@pytest.mark.slow
+def test_a_pattern_skips_dead_letters_of_dead_letters():
+    with started(orders=[(key, LARGE, 1) for key in "abc"]) as shop:
+        shop.consume("join", dict.fromkeys("abc", "reject"))
+        shop.review("bc")
+        shop.erase(TOPICS, "b")
+        shop.restart()
+        shop.consume("join", {"a": "reject"}, records=[("a", LARGE, 1)])
+        shop.review()

@@ -112,6 +112,23 @@ def test_failures_changes_and_discards_of_a_group_are_stored_from_level_5_on() -
         assert found == ((1, True, 3) if level == 5 else (0, False, 0))
 
 
+def test_skipped_dead_letters_are_counted_once_from_level_9_on() -> None:
+    replica = Replica(level=8)
+    replica.topic("t")
+    replica.do(grow(1, 0, 10))
+    wanted = bus_pb2.GroupDefinition(patterns=["*"])
+    replica.do(encode_op(log_pb2.Op(put_group=log_pb2.PutGroupOp(group="g", definition=wanted))))
+    for level, offset in ((8, 0), (9, 2)):
+        replica.follow(level)
+        part = flow(offsets=[offset])
+        part.tallies.add(tally=log_pb2.TALLY_NESTED_LETTER, bits=bytes([1 << offset]))
+        for _ in range(2):
+            replica.do(settle("g", part))
+        about = stored(groups.read(replica.w, "g"))
+        found = about.skipped_letters.count, about.skipped_letters.last_topic, about.letter_skipped_at > 0
+        assert found == ((1, "t", True) if level == 9 else (0, "", False))
+
+
 def test_a_schema_needs_level_5_and_its_rows_go_with_its_topic() -> None:
     replica = Replica(level=4)
     replica.topic("t")

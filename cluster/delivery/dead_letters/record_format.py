@@ -13,9 +13,12 @@ from typing import Any, NamedTuple
 import msgspec
 
 from holdfast import headers as names
+from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.names import HIDDEN_PREFIX
+from holdfast.common.feature_levels import NESTED_LETTERS
 from holdfast.common.redrives import is_copy
 from holdfast.records import DecodedBatch, encode_batch, partition_for
+from holdfast.storage.port import Reader
 from holdfast.storage.retries import MAX_ERRORS, MAX_TRACEBACK_BYTES, cut
 from holdfast.v1 import log_pb2
 
@@ -87,10 +90,18 @@ class FailedRecordId(NamedTuple):
     append_time_us: int
 
 
-def make(record: Plain, death: Death) -> Plain:
+def marking_topic(reader: Reader, topic: str) -> str:
+    """Return ``into`` for ``make``. It is empty while a leader might deliver a letter despite its mark."""
+    return topic if applied_level(reader) >= NESTED_LETTERS.level else ""
+
+
+def make(record: Plain, death: Death, *, into: str = "") -> Plain:
     """Build the dead letter of a record: the whole record, and headers that describe the failure.
 
     These headers fit into ``headers.MAX_OWN_BYTES``, and count against no limit of the record.
+
+    Args:
+        into: the dead-letter topic, if the cluster marks nested letters; see ``marking_topic``.
     """
     # Drop the header that addresses a redriven copy to one group. Otherwise handlers up to release 0.4 that
     # read the dead-letter topic in another group would skip the letter.
@@ -101,6 +112,9 @@ def make(record: Plain, death: Death) -> Plain:
         added.append((names.DEAD_TRACEBACK, death.traceback.encode()))
     if death.replay:
         added.append((names.DEAD_REPLAY, death.replay.encode()))
+    # A letter never lies in its original's topic. A record that says so was published again by a program.
+    if into and _last(record.headers, names.DEAD_TOPIC) not in (None, death.topic):
+        added.append((names.DEAD_NESTED, into.encode()))
     return Plain(record.key, record.value, record.timestamp_us, (*kept, *added))
 
 

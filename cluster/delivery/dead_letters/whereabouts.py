@@ -15,6 +15,7 @@ from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition, Semantics
 from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.state.group_view import definition_of, stored
+from holdfast.common.pattern_letters import is_nested
 from holdfast.common.redrives import addressee
 from holdfast.conditions import Condition, EvaluationError, Subject
 from holdfast.conditions.budget import Evaluator
@@ -154,6 +155,15 @@ def _caveats_before_filter(
     addressed_to = addressee(record.place.topic.name, record.record.headers)
     if addressed_to not in (None, group):
         yield groups_pb2.RECORD_CAVEAT_FOR_ANOTHER_GROUP
+    place = record.place
+    if is_nested(place.topic.name, record.record.headers) and _may_predate(
+        about.letter_skipped_at, flow, record
+    ):
+        if definition.skips_nested(place.topic.name):
+            yield groups_pb2.RECORD_CAVEAT_NESTED_LETTER
+            yield groups_pb2.RECORD_CAVEAT_FILTERED  # Older clients would otherwise show the record as done.
+        else:  # The group names the topic now, but may have skipped the record before.
+            yield groups_pb2.RECORD_CAVEAT_FILTER_CHANGED
     if _is_before_start(definition, about.created_at_us, record):
         yield groups_pb2.RECORD_CAVEAT_BEFORE_START
     # A seek may have skipped the record. Or the record is a copy that was redriven before the seek, and the

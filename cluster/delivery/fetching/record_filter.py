@@ -25,6 +25,8 @@ class Verdict(IntEnum):
     REMOVED = 3
     #: The record is a redriven copy that is not for this group.
     REDRIVEN = 4
+    #: The record is a dead letter of a dead letter, and only a pattern matches its topic.
+    NESTED_LETTER = 5
 
 
 # These aliases avoid a slow lookup of an enum member for each record.

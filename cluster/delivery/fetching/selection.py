@@ -31,6 +31,7 @@ from holdfast.cluster.delivery.partition.unordered_flow import UnorderedFlow
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.group_definition import Definition, Semantics
 from holdfast.common import redrives
+from holdfast.common.pattern_letters import NESTED_MARK
 from holdfast.storage import partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
@@ -660,6 +661,8 @@ class Selection:
         if step is None or not step.slices:
             return
         slices = list(takewhile(_lacks_copies, step.slices)) if run.fresh else step.slices
+        if run.fresh and self._group.definition.skips_nested(flow.topic):
+            slices = list(takewhile(lambda it: NESTED_MARK not in it.data, slices))
         if not slices:
             self._runs_between_skipped(flow, run)
             return

@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.dead_letters.copies import Copy, find_copies
 from holdfast.cluster.delivery.events import CopiesSkipped, RecordsSkipped
 from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdict
 from holdfast.cluster.delivery.group.filter_failures import FilterFailures
+from holdfast.cluster.delivery.group.nested_letters import NestedLetters
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -61,11 +62,12 @@ class Skipping:
         #: check.
         self._confirmed = b""
         self._failures = FilterFailures(state, settling)
+        self._nested = NestedLetters(state, settling)
         #: The searches for removed records that wait for archived chunks.
         self._searches: dict[PartitionKey, Lookups[tuple[ChunkRow, int, int], list[Range]]] = {}
 
     def judges(self, flow: Flow, state: PartitionState) -> bool:
-        """Tell whether records from the cursor on may have to be skipped, apart from redriven copies."""
+        """Tell whether records from the cursor on may have to be skipped, apart from ``has_copies``."""
         return self._selects or flow.cursor < state.rewrites.removed_below
 
     @property
@@ -117,6 +119,8 @@ class Skipping:
         to_skip = verdicts
         if self._filter is not None and Verdict.FILTER_ERROR in verdicts:
             to_skip = self._failures.take(reader, flow, first, verdicts, self._filter.failures, now)
+        if Verdict.NESTED_LETTER in verdicts:
+            self._nested.count(flow, first, verdicts, now)
         flow.judged = first + len(verdicts)
         self.skip(flow, first, to_skip, now)
         self._report(flow, first, verdicts, now)
@@ -243,6 +247,7 @@ class Skipping:
         if self._state.replay is not None:
             self._state.replay.filter.judge(columns, first, left)
         if columns.has_copies:
+            self._nested.judge(flow, columns, first, left)
             group = live_group(self._state.name)
             for copy in find_copies(reader, flow.topic, columns.row, columns.batch, range(first, end)):
                 budget.spend(_COPY_COST)

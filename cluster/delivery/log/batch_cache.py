@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from holdfast.cluster.delivery.log.keys import queue_id_of, queue_id_within, queue_ids_of, tenant_of
 from holdfast.cluster.delivery.log.slices import Slice, join_following, read_slice
 from holdfast.cluster.group_definition import BY_KEY
-from holdfast.common.redrives import may_have_copies
+from holdfast.common.pattern_letters import NESTED_MARK
+from holdfast.common.redrives import MARK
 from holdfast.records import BatchCutter, DecodedBatch, Headers, decode_batch, encode_batch
 from holdfast.storage import partitions
 from holdfast.storage.port import Reader
@@ -48,7 +49,7 @@ class TenantColumn:
         self.base = base
         self.end = base + batch.count
         self.fair_by = fair_by
-        self.has_copies = may_have_copies(batch)
+        self.has_copies = _may_have_copies(batch)
         self._keys = batch.keys if batch.has_keys else None
         names = batch.keys if fair_by == BY_KEY else batch.header(fair_by)
         self.tenants = list(map(tenant_of, names))
@@ -92,9 +93,9 @@ class Columns:
         self.base = row.base_offset
         self.end = row.next_offset
         self.batch = batch
-        #: If true, the batch may hold redriven copies, so even a group without a filter must check its
-        #: records.
-        self.has_copies = may_have_copies(batch)
+        #: If true, the batch may hold redriven copies or nested dead letters, so even a group without a
+        #: filter must check its records.
+        self.has_copies = _may_have_copies(batch)
         self.values = batch.values
         self._keys = batch.keys if batch.has_keys else None
         self._cutter: BatchCutter | None = None
@@ -263,6 +264,14 @@ def read_tenants(
     """
     stored = _read(reader, topic_id, partition, offset, offset + ahead)
     return TenantColumn(stored.first, decode_batch(stored.data), fair_by)
+
+
+def _may_have_copies(batch: DecodedBatch) -> bool:
+    """Tell whether a batch may hold redriven copies or nested dead letters, without decoding its headers."""
+    if batch.header_column is None:
+        return False
+    encoded = b"".join(batch.header_column.bodies)
+    return MARK in encoded or NESTED_MARK in encoded
 
 
 def _read(reader: Reader, topic_id: int, partition: int, offset: int, stop: int) -> Slice:

@@ -28,6 +28,8 @@ def as_dict(group: GroupInfo) -> dict[str, Any]:
         found |= attributes(group, "filter_errors last_filter_error last_filter_error_at")
     if group.last_missed_at is not None:
         found |= attributes(group, "missed last_missed_topic last_missed_at")
+    if group.skipped_letters:
+        found |= attributes(group, "skipped_letters last_skipped_topic")
     if group.redeliveries:
         found["redeliveries"] = {
             cause: {"records": records, "last_at": group.last_redelivery_at[cause]}
@@ -77,6 +79,8 @@ def _describe(group: GroupInfo, diagnosis: GroupDiagnosis | None) -> Iterator[Te
         yield f"{plain(group.filter_errors_in_words)} ({shown_time(group.last_filter_error_at)})"
     if group.missed:
         yield f"the group has {group.missed_in_words}"
+    if group.skipped_letters:
+        yield f"the group has {group.skipped_letters_in_words}"
     for member in group.members if group.dropped_topics else ():
         if dropped := [name for name in member.topics if name in group.dropped_topics]:
             yield f"member {member.id} names {', '.join(dropped)}, which the group no longer reads"

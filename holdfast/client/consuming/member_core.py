@@ -25,10 +25,13 @@ from holdfast.client.consuming.lease_clock import MAX_TRUST_SECONDS, PROBE, Leas
 from holdfast.client.consuming.record_states import UNCONFIRMED, Hold, Obstacle, PartitionState
 from holdfast.client.model import events
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
+from holdfast.client.model.groups import from_definition
 from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import RELEASE, Verdict
 from holdfast.client.transport.failures import from_result
+from holdfast.common.pattern_letters import LETTER_MARK, RepeatWarnings
 from holdfast.errors import FailedPreconditionError, UnavailableError
+from holdfast.records import decode_batch
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain
 from holdfast.v1 import bus_pb2
@@ -43,6 +46,7 @@ _LOGGED_NOTICES = (
     "FILTER_FAILS",
     "ARCHIVE_UNREADABLE",
     "DELETION_SKIPPED",
+    "LETTERS_SKIPPED",
     "START_REMOVED",
     "RECORDS_MISSED",
     "STORAGE_FULL",
@@ -117,6 +121,8 @@ class MemberCore:
         self.decisions: deque[MemberDecision] = deque()
         self.phase = Phase.ACTIVE
         self.view = GroupView()
+        #: This is None unless the group has a pattern.
+        self._repeats: RepeatWarnings | None = None
         self.credits = Credits(max_in_flight, 0 if queues else hello.prefetch_bytes)
         self.leases = LeaseClock(wall_us)
         self._checks_leases = checks_leases
@@ -486,6 +492,8 @@ class MemberCore:
 
     def _welcome(self, welcome: bus_pb2.Welcome) -> None:
         view, records, definition = self.view, self.records, welcome.definition
+        if definition != view.definition:
+            self._repeats = _repeat_warnings(self.hello.group, definition)
         view.definition, view.session, view.selects_copies = (
             definition,
             welcome.session,
@@ -578,11 +586,15 @@ class MemberCore:
             parts.append(
                 (partition_id, 0 if partition is None else partition.alias, from_stored(stored, data, source))
             )
+            if self._repeats is not None:
+                _warn_of_repeats(self.hello.group, self._repeats, parts[-1][2], data)
         for sparse in delivery.sparse[:]:
             self.credits.bytes_came += len(data := sparse.batch)
             partition = records.aliases.get(sparse.slot)
             partition_id = ("", 0) if partition is None else partition.id
             parts.append((partition_id, sparse.slot, from_sparse(partition_id, sparse, data, source)))
+            if self._repeats is not None:
+                _warn_of_repeats(self.hello.group, self._repeats, parts[-1][2], data)
         if self.hello.key_runs and not records.in_order:
             # Brokers assume this order of handling when they decide which record caused a crash.
             parts.sort(key=lambda part: part[0])
@@ -623,3 +635,19 @@ class MemberCore:
         offsets = {(part.topic, part.partition): part.offset for part in committed.offsets}
         self.view.committed.update(offsets)
         self.decisions += Signal.PROGRESS, events.Committed(offsets)
+
+
+def _repeat_warnings(group: str, definition: bus_pb2.GroupDefinition) -> RepeatWarnings | None:
+    if not definition.patterns:
+        return None
+    return RepeatWarnings(
+        group, definition.topics, definition.exclude.patterns, from_definition(definition).reads
+    )
+
+
+def _warn_of_repeats(group: str, repeats: RepeatWarnings, delivered: Delivered, data: bytes) -> None:
+    """Warn if a delivered batch has a dead letter whose original the group reads too."""
+    if repeats.watches(delivered.topic) and LETTER_MARK in data:
+        for headers in decode_batch(data).headers:
+            if text := repeats.check(delivered.topic, headers):
+                logger.warning("group %s: %s", group, text)

@@ -20,6 +20,7 @@ from holdfast.client.model.routes import RecordInRoute, RouteInfo, from_record_i
 from holdfast.client.model.times import Duration, moment, seconds_of
 from holdfast.common.group_position import GroupPosition, as_group_position
 from holdfast.common.missed import group_missed_in_words
+from holdfast.common.pattern_letters import skipped_in_words
 from holdfast.common.snapshots import snapshot
 from holdfast.conditions import Condition
 from holdfast.conditions.failures import Failures
@@ -207,6 +208,8 @@ class GroupInfo:
         last_redelivery_at: for each of these causes, when it last occurred.
         revision: grows with every change of the definition; see ``put_group``.
         dropped_topics: the topics and patterns that a running handler names but the definition lacks.
+        skipped_letters, last_skipped_topic: how many dead letters of dead letters the group has skipped
+            behind a pattern, and the topic of the last one.
     """
 
     name: str
@@ -226,6 +229,13 @@ class GroupInfo:
     last_redelivery_at: Mapping[str, datetime] = field(default_factory=dict, hash=False)
     revision: int = 0
     dropped_topics: tuple[str, ...] = ()
+    skipped_letters: int = 0
+    last_skipped_topic: str = ""
+
+    @property
+    def skipped_letters_in_words(self) -> str:
+        """Return which dead letters the group has skipped; empty without any."""
+        return skipped_in_words(self.skipped_letters, self.last_skipped_topic) if self.skipped_letters else ""
 
     @property
     def missed_in_words(self) -> str:
@@ -290,10 +300,12 @@ Caveat: TypeAlias = Literal[
     "at most once",
     "deletion",
     "missed",
+    "nested letter",
 ]
 _CERTAIN_OUTCOMES = {
     "filtered": "filtered",
     "for another group": "filtered",
+    "nested letter": "filtered",
     "filter failed": "failed",
     "missed": "missed",
 }
@@ -308,6 +320,7 @@ _CAVEAT_WORDS = {
     "at most once": "it may be lost: the group settles records before it delivers them",
     "before start": "it may have been skipped: it is older than the group's start",
     "for another group": "it was redriven for another group, so this group skips it",
+    "nested letter": "it is a dead letter of a dead letter, which a group skips behind a pattern",
     "record removed": "retention, compaction or an erase may have removed it before the group had it",
     "dead letters removed": "it may be dead: dead letters were removed, or went to another topic",
     "search timed out": "it may be dead: the search timed out, try `holdfast dead-letter list`",
@@ -459,6 +472,8 @@ def from_group(group: groups_pb2.Group) -> GroupInfo:
         redeliveries={each.cause: each.count for each in group.redeliveries},
         last_redelivery_at={each.cause: moment(each.last_at_us) for each in group.redeliveries},
         revision=group.revision,
+        skipped_letters=group.skipped_letters.count,
+        last_skipped_topic=group.skipped_letters.last_topic,
         dropped_topics=tuple(group.dropped_topics),
         members=tuple(
             GroupMember(it.id, it.name, it.fixed, it.grace_ms / 1000, moment(it.joined_at_us), (*it.topics,))
@@ -520,6 +535,7 @@ _CAVEATS: dict[int, Caveat] = {
     groups_pb2.RECORD_CAVEAT_AT_MOST_ONCE: "at most once",
     groups_pb2.RECORD_CAVEAT_DELETION: "deletion",
     groups_pb2.RECORD_CAVEAT_MISSED: "missed",
+    groups_pb2.RECORD_CAVEAT_NESTED_LETTER: "nested letter",
 }
 
 

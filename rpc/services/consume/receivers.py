@@ -18,7 +18,8 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.membership.join_queue import conflict_of_call
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settling.pending import Receipt
-from holdfast.cluster.group_definition import Semantics, conflict
+from holdfast.cluster.group_definition import Definition, Semantics, conflict
+from holdfast.common.pattern_letters import RepeatWarnings
 from holdfast.errors import (
     FailedPreconditionError,
     HistoryChangedError,
@@ -69,6 +70,8 @@ class Receivers:
         self._waiting: dict[asyncio.Future[None], None] = {}
         #: A caller has already been warned that its definition differs from the group's in these fields.
         self._warned_fields: set[str] = set()
+        #: The warnings of repeated records, and the definition for which they were made.
+        self._repeats: tuple[Definition, RepeatWarnings] | None = None
         self._calls = 0
         self._used_at = self._loop.time()
         self._timer: asyncio.TimerHandle | None = None
@@ -125,7 +128,19 @@ class Receivers:
         if group is not None and group.state.notice is not None:
             response.notice.CopyFrom(group.state.notice)
             group.state.notice = None
+        elif group is not None and group.state.definition.patterns:
+            self._warn_of_repeats(group.state.definition, response)
         return response
+
+    def _warn_of_repeats(self, definition: Definition, response: bus_pb2.ReceiveResponse) -> None:
+        """Add the warning that a member would log. A caller of Receive does not know the definition."""
+        if self._repeats is None or self._repeats[0] != definition:
+            made = RepeatWarnings(self._name, definition.topics, definition.exclude, definition.reads)
+            self._repeats = definition, made
+        for record in (each.record for each in response.records if each.record.headers):
+            if text := self._repeats[1].check(record.topic, [(it.name, it.value) for it in record.headers]):
+                response.notice.CopyFrom(bus_pb2.Notice(reason="LETTERS_REPEAT", text=text))
+                return
 
     async def _again(self, request_id: str) -> bus_pb2.ReceiveResponse | None:
         """Return the earlier response to a repeated call, or None if none of its records is still held."""
