@@ -1,4 +1,4 @@
-"""Makes the errors for database connections that cannot be used."""
+"""Makes the errors for database connections that cannot be used, and reads the errors of drivers."""
 
 from __future__ import annotations
 
@@ -27,3 +27,13 @@ def no_connection(given: object, wanted: str) -> DatabaseError:
     if any(kind.__module__.startswith("django.") for kind in type(given).__mro__):
         text += "; with Django, use publish() and subscriber(once=True) of holdfast.integrations.django"
     return DatabaseError(text)
+
+
+def sqlstate_of(error: BaseException) -> str | None:
+    """Return PostgreSQL's code from a driver's error, which Django or SQLAlchemy may have wrapped."""
+    for each in filter(None, (error, error.__cause__)):
+        # psycopg 3 and asyncpg have `sqlstate`, psycopg 2 has `pgcode`, and pg8000 passes the raw fields.
+        fields = each.args[0] if each.args and isinstance(each.args[0], dict) else {}
+        if code := getattr(each, "sqlstate", None) or getattr(each, "pgcode", None) or fields.get("C"):
+            return str(code)
+    return None

@@ -12,7 +12,7 @@
 A record may be delivered again after its transaction was committed and before
 its acknowledgement was durable; its mark is there then, and nothing is done twice.
 Two handlers of one record at the same time are kept apart by the mark's key: the
-later one waits for the transaction of the earlier one.
+later one's record is parked until the transaction of the earlier one has ended.
 
 ``@bus.subscriber(..., prune=...)`` calls a function of yours now and then with the group's offsets, for
 ``prune`` to delete the marks below them.

@@ -1,8 +1,8 @@
 """Marks: which records a consumer has handled, and the statements that keep them.
 
-One statement decides: an insert that does nothing when the mark is there. In PostgreSQL a second handler of
-the record waits on the key until the first one's transaction ends. So a member whose lease is long gone does
-no harm, whatever brokers believe.
+One statement decides: an insert that does nothing when the mark is there. In PostgreSQL a second insert
+waits on the key until the first one's transaction ends. So a member whose lease is long gone does no harm,
+whatever brokers believe. In a handler that wait is short, and then ``InboxWatch`` parks the record.
 
 Marks are deleted by the group's offsets and by age. Offsets alone would not do. A dead letter is settled, but
 its effect may have been committed by an attempt whose acknowledgement was lost: without the mark, to redrive
@@ -24,11 +24,13 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from holdfast.client.handlers.inbox_watch import Sighting, sighting_of
 from holdfast.client.model.handler_errors import RejectRecord
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.common.redrives import origin
 from holdfast.common.repartitioning import original_of
+from holdfast.database.errors import sqlstate_of
 from holdfast.database.names import check_table
 from holdfast.errors import InvalidArgumentError
 from holdfast.inbox.statements import Statements, Steps
@@ -46,6 +48,9 @@ _MAX_CONSUMER = 249
 _MANY_SKIPS = 100
 #: The clocks of a worker and a broker may differ by this many seconds when a record's age is judged.
 _CLOCK_MARGIN = 600.0
+#: PostgreSQL's codes lock_not_available and serialization_failure. At REPEATABLE READ and above, the second
+#: one ends the wait for a transaction that commits the mark.
+_CONTENDED = ("55P03", "40001")
 
 
 class MarkExpiredError(RejectRecord):
@@ -100,20 +105,24 @@ class Marks:
 
         A copy that `holdfast repartition` has made is also judged by its original.
         """
+        sighting = sighting_of(record)
         source = original_of(record.headers)
         known = None if source is None else (yield sql.of_original, self._at(*source))
         if known is not None and known < 0 and not record.redriven:
             raise self._expired(record, "POSITION")
         own = self._at(record.topic, record.partition, record.offset, record.append_time_us)
         age = self._now() - record.append_time_us / 1e6
-        marked = yield sql.begin, own | {"is_young": age < max(self.keep / 2, self.keep - _CLOCK_MARGIN)}
+        values = own | {"is_young": age < max(self.keep / 2, self.keep - _CLOCK_MARGIN)}
+        marked = yield from _inserting(sql.begin, sql.begin_limited, values, sighting)
         if not marked and (horizon := (yield sql.refusing, own)) is not None:
             raise self._expired(record, horizon + 1)
         if marked and (original := self.mark(record)) != own:
-            marked = yield sql.mark_origin, original
+            marked = yield from _inserting(sql.mark_origin, sql.mark_origin_limited, original, sighting)
         marked = marked and (known is None or known < 0)
         if marked:
             self._skips, self._warn_at = 0, _MANY_SKIPS
+        elif sighting is not None and record.replay:
+            sighting.watch.count_skip(sighting.job, self._rebuild)
         else:
             self._count_skip(record)
         return self.is_new(record, marked_now=bool(marked))
@@ -200,6 +209,18 @@ class Marks:
                 "floor": floor,
                 "keep": float(keep),
             }
+
+
+def _inserting(plain: str, limited: str, values: dict[str, Any], sighting: Sighting | None) -> Steps[Any]:
+    """Insert a mark. In a handler, park the record instead of waiting long for another transaction."""
+    if sighting is None or (wait := sighting.watch.wait_limit(sighting.call)) is None:
+        return (yield plain, values)
+    try:
+        return (yield limited, values | {"wait_ms": math.ceil(wait * 1000)})
+    except Exception as error:
+        if sqlstate_of(error) not in _CONTENDED:
+            raise
+        raise sighting.watch.park(sighting.call, sighting.job) from error
 
 
 def _checked(keep: Duration) -> float:

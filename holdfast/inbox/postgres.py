@@ -18,7 +18,7 @@ from holdfast.database.postgres import (
 from holdfast.database.styles import for_psycopg
 from holdfast.inbox.marks import KEEP, TABLE, Marks
 from holdfast.inbox.pending import Pending
-from holdfast.inbox.statements import Statements, Steps, for_postgres, run
+from holdfast.inbox.statements import Statements, Steps, for_postgres, is_query, run
 
 if TYPE_CHECKING:
     from holdfast.database.postgres import Async, Sync
@@ -70,13 +70,16 @@ class PostgresInbox(Marks):
     def begin(self, connection: Sync | Async, record: Record) -> bool | Coroutine[Any, Any, bool]:
         """Mark the record as handled in the current transaction. Return False if it was handled before.
 
-        The call waits while another open transaction has marked the record.
+        If another open transaction has marked the record, a handler's record is parked; outside of handlers,
+        the call waits. Roll back after ``nack``, ``park`` or ``release``, or if you stop for ``given_up`` or
+        ``lost``. Otherwise the mark makes the inbox skip the retry.
 
         Raises:
+            ParkRecord: the record was parked; roll the transaction back.
             MarkExpiredError: ``prune`` may have deleted the record's mark; roll the transaction back.
             DatabaseError: the connection is in autocommit, outside of ``transaction()``.
-            psycopg.Error: the database failed. At REPEATABLE READ and above, this also happens if another
-                transaction handled the record meanwhile.
+            psycopg.Error: the database failed. Outside of handlers, at REPEATABLE READ and above, this also
+                happens if another transaction handled the record meanwhile.
         """
         if is_async(connection):
             return Pending(self._begin(connection, record))
@@ -128,9 +131,7 @@ class PostgresInbox(Marks):
 
 def _as_query(text: str) -> str:
     """Make a change select its number of rows, because ``rowcount`` is not known within a pipeline."""
-    return (
-        text if text.startswith("SELECT") else f"WITH done AS ({text} RETURNING 1) SELECT count(*) FROM done"
-    )
+    return text if is_query(text) else f"WITH done AS ({text} RETURNING 1) SELECT count(*) FROM done"
 
 
 def _run(connection: Sync, steps: Steps[_T]) -> _T:
@@ -143,12 +144,16 @@ def _run(connection: Sync, steps: Steps[_T]) -> _T:
 
 
 async def _run_async(connection: Async, steps: Steps[_T]) -> _T:
-    answer = None
     async with connection.cursor(row_factory=tuple_rows()) as cursor:
-        while True:
-            try:
-                text, values = steps.send(answer)
-            except StopIteration as end:
-                return cast("_T", end.value)
-            await cursor.execute(text, values)
-            answer = (await cursor.fetchall())[0][0]
+        try:
+            text, values = next(steps)
+            while True:
+                try:
+                    await cursor.execute(text, values)
+                    answer = (await cursor.fetchall())[0][0]
+                except Exception as error:  # noqa: BLE001  (the steps raise it, or its replacement)
+                    text, values = steps.throw(error)
+                else:
+                    text, values = steps.send(answer)
+        except StopIteration as end:
+            return cast("_T", end.value)

@@ -75,7 +75,10 @@ class SqlAlchemyInbox(Marks):
     def begin(self, session: Sync | Async, record: Record) -> bool | Coroutine[Any, Any, bool]:
         """Mark the record as handled in the session's transaction. Return False if it was handled before.
 
+        See ``PostgresInbox.begin`` for when to roll back.
+
         Raises:
+            ParkRecord: in a handler, another open transaction of PostgreSQL has marked the record.
             MarkExpiredError: ``prune`` may have deleted the record's mark; roll the transaction back.
             DatabaseError: the session is in AUTOCOMMIT.
             sqlalchemy.exc.DBAPIError: the database refused.

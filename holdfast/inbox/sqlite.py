@@ -47,7 +47,7 @@ class SqliteInbox(Marks):
         """Mark the record as handled in the current transaction. Return False if it was handled before.
 
         Call ``begin`` before any read. Once a transaction has read, SQLite fails instead of waiting for
-        another writer.
+        another writer. See ``PostgresInbox.begin`` for when to roll back.
 
         Raises:
             MarkExpiredError: ``prune`` may have deleted the record's mark; roll the transaction back.

@@ -1,6 +1,7 @@
 """Effects through an inbox do not happen twice in a named replay, also after their marks were pruned."""
 
 import math
+import re
 import sqlite3
 from contextlib import closing
 
@@ -43,6 +44,31 @@ async def test_a_replay_repeats_no_effect(keep, effects, rejected):
             assert [number for (number,) in db.execute("SELECT number FROM effects")] == effects
         letters = bus.dead_letters("dead")
         assert [(each.attempts, "keep=60" in each.errors[0][1]) for each in letters] == [(1, True)] * rejected
+
+
+async def test_the_worker_counts_the_replayed_records_that_the_inbox_skips(caplog):
+    inbox, failures = SqliteInbox("ledger", keep=math.inf), [ConnectionError]
+    with closing(sqlite3.connect(":memory:")) as db:
+        inbox.create(db)
+        async with TestBus() as bus:
+
+            @bus.subscriber("orders", group="ledger", on_replay="run", batch=4)
+            async def book(records: list[Record]) -> None:
+                with db:
+                    for record in records:
+                        # The replay repairs record 5, which is therefore not among the skipped ones.
+                        if record.replay or record.value != b"5":
+                            inbox.begin(db, record)
+                    if record.replay and failures:
+                        raise failures.pop()  # Its halves must not count twice.
+
+            for number in range(13):
+                await bus.publish("orders", number, key="k")
+            await bus.settle()
+            await bus.start_replay("fix", "ledger", start="earliest")
+            await bus.advance(5)
+            found = re.findall(r"skipped (\d+) of the records of replay fix( so far)?", caplog.text)
+            assert found == [("1", " so far"), ("10", " so far"), ("12", "")]
 
 
 def test_keep_is_checked_when_the_inbox_is_made():

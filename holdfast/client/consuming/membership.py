@@ -51,6 +51,8 @@ class Membership:
         self.obstacle = link.core.obstacle
         #: Iterating acknowledges each record when the next one is asked for.
         self.auto_ack = False
+        #: The runner's ``InboxWatch``, if a handler reads this member. An inbox reaches it through a record.
+        self.inbox_watch: object = None
         self._on_end = on_end
         self.readers = Readers()
         #: The real member object, even if ``self`` is the application's handle (see ``readers.py``).

@@ -286,6 +286,8 @@ class RunnerCore:
         if call.state is _ABANDONED:
             self._abandoned -= 1
             self._steer(out)
+        elif call.held:
+            self._go_past_held(call, now, out)
         elif error is None:
             self._conclude(call, ACK, now, out, apart)
         else:
@@ -528,6 +530,19 @@ class RunnerCore:
                 return
             is_refused = isinstance(error, RetryLater) and not error.opens_breaker
             self._conclude(call, verdict, now, out, apart, is_refused=is_refused)
+
+    def _go_past_held(self, call: Call, now: float, out: list[Decision]) -> None:
+        """Take back the other records of a call that has met a held mark. No attempt is charged.
+
+        The call's result is ignored: PostgreSQL has aborted its transaction, even if the handler returned.
+        """
+        if not self._flow_control.flows:
+            self._conclude(call, RELEASE, now, out)
+            return
+        for job in call.held:
+            self._release(self._queues.drop_behind(job.queue_id), out)
+        # Without halves, each held record would make the handler repeat all records before it.
+        self._put_back(call, out, in_halves=True)
 
     def _consume(self, call: Call, now: float, out: list[Decision], apart: Container[Job]) -> None:
         """Follow a failed call with a transaction that only consumes its records, in place of an ack."""

@@ -13,6 +13,7 @@ import asyncio
 from collections.abc import Sequence
 from contextvars import Context
 from enum import Enum, auto
+from functools import cached_property
 from typing import Any, NamedTuple, TypeAlias
 
 from holdfast.client.consuming.record_states import Obstacle, PartitionId
@@ -66,7 +67,18 @@ class Job:
         skip: only a transaction is due, as for another group's redriven record, or for an unknown type.
     """
 
-    __slots__ = ("handler", "most", "number", "queue_id", "record", "since", "skip", "state", "verdict")
+    __slots__ = (
+        "handler",
+        "is_counted",
+        "most",
+        "number",
+        "queue_id",
+        "record",
+        "since",
+        "skip",
+        "state",
+        "verdict",
+    )
 
     def __init__(
         self,
@@ -84,6 +96,8 @@ class Job:
         self.number = 0
         #: The outcome that the runner has decided on.
         self.verdict: Verdict | None = None
+        #: The record is counted among the replayed records that an inbox has skipped.
+        self.is_counted = False
 
     @property
     def place(self) -> str:
@@ -106,6 +120,8 @@ class Call:
     within: Context | None = None
     #: The handler was called with None, because the record is a deletion.
     takes_deletion = False
+    #: The jobs that were parked during the call, because another transaction holds their marks in an inbox.
+    held: tuple[Job, ...] = ()
 
     def __init__(self, batch: Sequence[Job], since: float) -> None:
         self.batch, self.since, self.handler, self.state = batch, since, batch[0].handler, RUNNING
@@ -114,6 +130,11 @@ class Call:
     def record(self) -> Record:
         """Return the call's record, or the first one of its batch."""
         return self.batch[0].record
+
+    @cached_property
+    def jobs_by_place(self) -> dict[tuple[str, int, int], Job]:
+        """Return the jobs by topic, partition and offset."""
+        return {job.record[:3]: job for job in self.batch}
 
     @property
     def given_up(self) -> bool:

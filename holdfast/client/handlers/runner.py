@@ -13,13 +13,13 @@ from functools import partial
 from typing import Any
 
 from holdfast.client.consuming.deliveries import settled_through
-from holdfast.client.consuming.from_threads import FromThreads
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.consuming.record_states import PartitionId
 from holdfast.client.handlers.calls import SideCalls
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.failure_log import FailureLog
 from holdfast.client.handlers.hooks import LEAST, Hooks
+from holdfast.client.handlers.inbox_watch import InboxWatch
 from holdfast.client.handlers.invoking import Apart, Invoking, OpenTransaction
 from holdfast.client.handlers.job import (
     Assign,
@@ -38,6 +38,7 @@ from holdfast.client.handlers.job import (
     Warn,
 )
 from holdfast.client.handlers.own_context import in_own_context
+from holdfast.client.handlers.own_outcomes import OwnOutcomes
 from holdfast.client.handlers.pruning import Pruning
 from holdfast.client.handlers.replaying import LEAVE_GRACE, Replaying
 from holdfast.client.handlers.scope import Scope
@@ -140,8 +141,11 @@ class Runner:
         )
         self._spans = Spans(handler.options.group, links=links)
         self._loop = asyncio.get_running_loop()
-        self._from_threads = FromThreads(member, self._loop.call_soon_threadsafe)
+        self._from_threads = OwnOutcomes(member, self._loop.call_soon_threadsafe)
         self._timers: Timers = timers or self._loop
+        member.inbox_watch = self._inbox_watch = InboxWatch(
+            handler.name, handler.options, member, self._core.calls, self._timers.time
+        )
         opens = transaction if once else None
         self._invoking = {
             each: Invoking(each, member, opens, scope or Scope(), self._timers.time, self._commits)
@@ -235,6 +239,7 @@ class Runner:
             self._calls.end()
             self._do(self._core.abort(self._timers.time()))
             self._solo.end()
+            self._inbox_watch.report_skips()
             if self._timer is not None:
                 self._timer.cancel()
             tasks = [reader, *self._workers, *self._side_tasks, *filter(None, [self._solo.task])]
@@ -489,6 +494,8 @@ class Runner:
         if call.state is _ABANDONED:
             if not core.left:
                 log.ended_late(call)
+        elif call.held:
+            pass  # ``InboxWatch`` has logged the cause, and any other error is its consequence.
         elif isinstance(error, NotBegun):
             if self._lease_warnings.allows(self._timers.time()):
                 logger.warning("%s: %s %s", self.handler.name, call.place, error)

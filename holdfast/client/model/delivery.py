@@ -6,7 +6,10 @@ a ``Delivery`` in that place, and the attribute returns the member inside it.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from holdfast.client.model.verdict import Outcome
 
 #: The position of ``subscription`` among the fields of a record.
 SUBSCRIPTION_FIELD: Final = 8
@@ -23,6 +26,7 @@ class Delivery:
         "is_suspect",
         "issuer",
         "number",
+        "own_outcome",
         "sent_us",
     )
 
@@ -38,6 +42,8 @@ class Delivery:
         self.is_suspect = False
         #: Some records of this delivery may have been with a member that died or fell silent.
         self.follows_loss = False
+        #: The first outcome that a plain handler has reported itself. Each of its records has its own copy.
+        self.own_outcome: Outcome | None = None
         #: The offset of each key's first nacked or lost record, by topic, partition and key.
         self.broken_at: dict[tuple[str, int, bytes | None], int] = {}
 
