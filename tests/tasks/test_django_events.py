@@ -2,22 +2,16 @@
 
 import pytest
 
+from tests.support.django_setup import set_up_django
+
 
 @pytest.mark.quick
 def test_a_committed_event_takes_effect_once():
     # The imports take longer than the test, so a run that only collects it does without them.
-    import django.conf
     from django.core.management import call_command
     from django.db import connection, transaction
 
-    # A process can configure Django only once, so all other tests of Django start their own process.
-    django.conf.settings.configure(
-        INSTALLED_APPS=["holdfast.integrations.django", "holdfast.integrations.django.tables"],
-        DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
-        HOLDFAST={},
-        LOGGING_CONFIG=None,
-    )
-    django.setup()
+    set_up_django()
     call_command("migrate", verbosity=0, skip_checks=False)
 
     from holdfast.integrations.django import bus, publish, subscriber

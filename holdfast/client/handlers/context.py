@@ -39,7 +39,7 @@ class Context(Generic[State_co]):
         group: the name of the handler's group.
     """
 
-    __slots__ = ("_extend", "_state", "_work", "group")
+    __slots__ = ("_extend", "_saw_end", "_state", "_work", "group")
 
     def __init__(
         self, group: str, work: Work, extend: Callable[[float], object], state: State_co = NO_STATE
@@ -48,6 +48,8 @@ class Context(Generic[State_co]):
         self._work = work
         self._extend = extend
         self._state = state
+        #: The handler has read ``given_up`` or ``lost`` as true; see ``inbox/unfinished.py``.
+        self._saw_end = False
 
     @property
     def state(self) -> State_co:
@@ -77,8 +79,9 @@ class Context(Generic[State_co]):
         """Tell whether the client has abandoned this call, after a timeout or at shutdown.
 
         A thread cannot be cancelled, so a long-running handler should check this regularly and return.
+        With an inbox, it must first roll its transaction back; Django's ``once=True`` does that for it.
         """
-        return self._work.given_up
+        return self._seen(self._work.given_up)
 
     @property
     def lost(self) -> bool:
@@ -86,7 +89,12 @@ class Context(Generic[State_co]):
 
         Another member may have the record, and this call's outcome for it is ignored.
         """
-        return self._work.lost
+        return self._seen(self._work.lost)
+
+    def _seen(self, has_ended: bool) -> bool:
+        if has_ended:
+            self._saw_end = True
+        return has_ended
 
     def extend(self, seconds: Duration) -> None:
         """Extend the lease of the record or batch to this many seconds from now, even without heartbeats.

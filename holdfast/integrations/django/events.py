@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
-from contextvars import ContextVar
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from functools import wraps
 from importlib import import_module
 from typing import Any, ParamSpec, TypeVar
 
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connections, transaction
 from django.utils.module_loading import module_has_submodule
 
-from holdfast import Context, Handler, Record
-from holdfast.integrations.django.database import Inbox, Outbox
-from holdfast.integrations.django.project import fresh_connections, project_client
+from holdfast import Handler
+from holdfast.integrations.django.database import Outbox
+from holdfast.integrations.django.once import run_once
+from holdfast.integrations.django.project import project_client
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -55,14 +52,16 @@ def subscriber(
     """Return a decorator that adds a handler to the project's client.
 
     Args:
-        once: run each call in a transaction with an inbox, so that its writes and events happen once.
+        once: run each call in a transaction with an inbox, so that its writes and events happen once. The
+            transaction rolls back after ``nack``, ``park`` or ``release``, or if the handler has seen
+            ``given_up`` or ``lost`` as true.
         options: those of ``holdfast.subscriber``.
     """
 
     def decorate(function: Callable[P, R]) -> Handler[P, R]:
         if inspect.iscoroutinefunction(function):
             raise ImproperlyConfigured(f"define the handler of group {group} without async")
-        call, extra = _once(function, group, options) if once else (function, {})
+        call, extra = run_once(function, group, options) if once else (function, {})
         return project_client().subscriber(topics, group=group, **options | extra)(call)
 
     return decorate
@@ -78,45 +77,3 @@ def import_handlers() -> None:
                 for each in (*value.stacked_on, value) if issubclass(type(value), Handler) else ():
                     if each not in bus.handlers:
                         bus.include(each)
-
-
-def _once(function: Callable[..., Any], group: str, options: Mapping[str, Any]) -> tuple[Any, dict[str, Any]]:
-    """Return a function that skips handled records, and the options that it needs."""
-    if clashing := [name for name in ("batch", "prune") if options.get(name)]:
-        raise ImproperlyConfigured(f"group {group}: once=True does not work with {clashing[0]}=")
-    inbox, own_around = Inbox(group), options.get("around") or nullcontext
-    # Only `around` sees the record, but only `call` can skip the handler, so the two share this variable.
-    current: ContextVar[Record | None] = ContextVar("record", default=None)
-
-    @contextmanager
-    def around(context: Context) -> Iterator[None]:
-        token = current.set(context.record)
-        try:
-            with own_around(context):
-                yield
-        finally:
-            current.reset(token)
-
-    @wraps(function, updated=())
-    def call(*args: Any, **kwargs: Any) -> Any:
-        record = current.get()
-        current.set(None)  # If the handler calls itself, the inner call must bypass the inbox.
-        with transaction.atomic(inbox.alias):
-            if record is not None and not inbox.begin(record):
-                return None
-            result = function(*args, **kwargs)
-            # This query fails if the handler has caught a database error. Without it, the transaction would
-            # be rolled back silently, and the record would be acknowledged.
-            with connections[inbox.alias].cursor() as cursor:
-                cursor.execute("SELECT 1")
-            if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-                # The function returned before its work ran, so the worker will retry the record. Undo the
-                # inbox's mark, or the retry would be skipped as done.
-                transaction.set_rollback(True, inbox.alias)
-            return result
-
-    def prune(offsets: Mapping[tuple[str, int], int]) -> None:
-        with fresh_connections(), transaction.atomic(inbox.alias):
-            inbox.prune(offsets)
-
-    return call, {"around": around, "prune": prune}

@@ -13,6 +13,7 @@ from django.db.migrations.recorder import MigrationRecorder
 from django.test import TestCase
 from django.utils import timezone
 
+from holdfast import Context
 from holdfast.cli.run import command_tree
 from holdfast.errors import FailedPreconditionError, RecordTooLargeError
 from holdfast.inbox import PostgresInbox, SqliteInbox
@@ -22,7 +23,7 @@ from holdfast.integrations.django.tables.models import Inbox, Outbox
 from holdfast.outbox import DatabaseError, PostgresOutbox, SqliteOutbox
 from holdfast.testing.django import HoldfastMixin, project_test_bus
 
-from .handlers import book, write
+from .handlers import book, steps, write
 from .models import Entry
 
 #: With the second mark, the test has no transaction around it, and every commit is real.
@@ -81,6 +82,65 @@ def test_a_call_that_returns_without_its_effects_does_not_acknowledge_the_record
     publish("payments", text)
     django_bus.advance(5)
     assert (len(django_bus.dead_letters("dead")), entries()) == (1, [])
+
+
+def run_job(test, step):
+    """Let the handler ``job`` take a step in its first call, and return the rows that remain."""
+    steps[:] = [step]
+    publish("jobs", "job")
+    test.advance(5)
+    assert not steps
+    return entries()
+
+
+@with_and_without_commits
+@pytest.mark.parametrize(
+    ("outcomes", "row"),
+    [
+        ("nack", "last call"),
+        ("park", "last call"),
+        ("release", "last call"),
+        ("nack ack", "last call"),
+        ("ack nack", "first call"),
+        ("reject", "first call"),
+    ],
+)
+def test_a_call_rolls_back_if_its_first_outcome_brings_the_record_again(django_bus, mode, outcomes, row):
+    def step(context):
+        for name in outcomes.split():
+            getattr(context.record, name)(*[1] * (name == "park"))
+
+    assert run_job(django_bus, step) == [row]
+
+
+@pytest.mark.parametrize("flag", ["given_up", "lost"])
+@pytest.mark.parametrize(("looks", "rows"), [("before", ["first call"]), ("after", [])])
+def test_a_call_rolls_back_only_if_it_has_seen_its_end(django_bus, flag, looks, rows):
+    def step(context: Context):
+        if looks == "before":
+            assert not getattr(context, flag)
+        context._work = Mock(record=context.record, **{flag: True})
+        if looks == "after":
+            assert getattr(context, flag)
+
+    assert (run_job(django_bus, step), Inbox.objects.count()) == (rows, len(rows))
+
+
+@with_and_without_commits
+def test_a_failed_callback_is_a_final_error(django_bus, mode, caplog):
+    def fail():
+        raise ConnectionError("no mail")
+
+    def step(_):
+        transaction.on_commit(fail, robust=True)
+        transaction.on_commit(lambda: Entry.objects.create(text="before"))
+        transaction.on_commit(fail)
+        transaction.on_commit(lambda: Entry.objects.create(text="after"))
+
+    assert (run_job(django_bus, step), django_bus.attempts("job")) == (["first call", "before"], [1])
+    (line,) = [each for each in caplog.records if each.name.startswith("holdfast") and each.levelno > 20]
+    assert (line.levelname, line.exc_info[0]) == ("ERROR", ConnectionError)
+    assert re.search("will not run again.*did not run: 1.*publish an event", line.getMessage())
 
 
 def test_a_direct_call_of_a_handler_leaves_no_mark(django_bus):

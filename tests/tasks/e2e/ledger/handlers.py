@@ -14,6 +14,8 @@ from .models import Entry
 
 TWICE = {"retry": holdfast.Retry(attempts=2), "dead_letter": "dead", "ordering": "none"}
 attempts = []
+#: Holds what a test wants the next call of ``job`` to do with its context.
+steps = []
 
 
 @contextmanager
@@ -32,6 +34,13 @@ def book(text: str):
         with suppress(DatabaseError):
             Entry.objects.create(text=None)
     return (each for each in text) if text == "returns a generator" else None
+
+
+@subscriber("jobs", group="job", once=True, **TWICE)
+def job(text: str, context: holdfast.Context):
+    Entry.objects.create(text="first call" if steps else "last call")
+    if steps:
+        steps.pop()(context)
 
 
 @holdfast.subscriber("notes", group="note", **TWICE)

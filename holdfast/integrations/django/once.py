@@ -1,0 +1,114 @@
+"""Runs each call of a handler with ``once=True`` in a transaction that also marks its record."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
+from contextvars import ContextVar
+from functools import partial, wraps
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections, transaction
+
+from holdfast import Context
+from holdfast.inbox.unfinished import is_left_undone
+from holdfast.integrations.django.database import Inbox
+from holdfast.integrations.django.project import fresh_connections
+from holdfast.text.places import format_place
+
+logger = logging.getLogger(__name__)
+
+
+def run_once(
+    function: Callable[..., Any], group: str, options: Mapping[str, Any]
+) -> tuple[Any, dict[str, Any]]:
+    """Return a function that skips handled records, and the options that it needs."""
+    if clashing := [name for name in ("batch", "prune") if options.get(name)]:
+        raise ImproperlyConfigured(f"group {group}: once=True does not work with {clashing[0]}=")
+    inbox, own_around = Inbox(group), options.get("around") or nullcontext
+    # Only `around` sees the context, but only `call` can skip the handler, so the two share this variable.
+    current: ContextVar[Context | None] = ContextVar("context", default=None)
+
+    @contextmanager
+    def around(context: Context) -> Iterator[None]:
+        token = current.set(context)
+        try:
+            with own_around(context):
+                yield
+        finally:
+            current.reset(token)
+
+    @wraps(function, updated=())
+    def call(*args: Any, **kwargs: Any) -> Any:
+        context = current.get()
+        current.set(None)  # If the handler calls itself, the inner call must bypass the inbox.
+        connection = connections[inbox.alias]
+        with transaction.atomic(inbox.alias):
+            if context is not None and not inbox.begin(context.record):
+                return None
+            earlier_callbacks = len(connection.run_on_commit)
+            result = function(*args, **kwargs)
+            is_lazy = inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result)
+            if is_lazy or (context is not None and is_left_undone(context)):
+                # The function returned before its work was done, and the record will come again. Undo the
+                # work and the inbox's mark, or the retry would be skipped as done.
+                transaction.set_rollback(True, inbox.alias)
+                return result
+            # This query fails if the handler has caught a database error. Without it, the transaction would
+            # be rolled back silently, and the record would be acknowledged.
+            with connection.cursor() as cursor:
+                cursor.execute("SELECT 1")
+            if context is not None:
+                _make_callbacks_final(connection, earlier_callbacks, context)
+            return result
+
+    def prune(offsets: Mapping[tuple[str, int], int]) -> None:
+        with fresh_connections(), transaction.atomic(inbox.alias):
+            inbox.prune(offsets)
+
+    return call, {"around": around, "prune": prune}
+
+
+def _make_callbacks_final(connection: Any, first: int, context: Context) -> None:
+    """Make a failure of the call's ``on_commit`` callbacks an error in the log, instead of a failed attempt.
+
+    The inbox would skip a retry. As always in Django, the callbacks after the failed one do not run.
+
+    Args:
+        first: the number of callbacks that the connection had before the call.
+    """
+    callbacks = connection.run_on_commit[first:]
+    has_failed = False
+
+    def run(callback: Callable[[], object], later: int, is_robust: bool) -> None:
+        nonlocal has_failed
+        if has_failed:
+            return
+        try:
+            callback()
+        except Exception:
+            if is_robust:
+                raise  # Django logs the error, and goes on.
+            has_failed = True
+            text = (
+                "group %s: an on_commit callback of %s failed, and will not run again, because the "
+                "transaction is committed. Later callbacks that did not run: %d. For work that needs "
+                "retries, publish an event instead, and do the work in that event's handler"
+            )
+            place = format_place(*context.record[:3])
+            logger.exception(
+                text, context.group, place, later, extra={"group": context.group, "place": place}
+            )
+
+    connection.run_on_commit[first:] = [
+        # Django names a robust callback that has failed by its `__qualname__`.
+        (
+            savepoints,
+            wraps(callback, updated=())(partial(run, callback, len(callbacks) - number, is_robust)),
+            is_robust,
+        )
+        for number, (savepoints, callback, is_robust) in enumerate(callbacks, 1)
+    ]
