@@ -9,15 +9,27 @@ from itertools import pairwise
 import pytest
 
 from holdfast import RejectRecord, Retry
+from holdfast.chaos.postgres import MISSING, Postgres, find
 from holdfast.errors import GroupConflictError
+from tests.contract.in_django import InDjango
 from tests.contract.ways import ACK_TIMEOUT, InTestBus, Simulated
 
 VERSIONS = [f"{key}{version}" for version in range(6) for key in "abc"]
 
 
-@pytest.fixture(
-    params=["handler", "join", "receive", pytest.param("http", marks=pytest.mark.slow), "testbus"]
-)
+def slow(*ways):
+    return [pytest.param(way, marks=pytest.mark.slow) for way in ways]
+
+
+@pytest.fixture(scope="module")
+def postgres():
+    if find() is None:
+        pytest.skip(MISSING)
+    with Postgres() as server:
+        yield server
+
+
+@pytest.fixture(params=["handler", "join", "receive", "testbus", *slow("http", "django", "django_once")])
 def way(request):
     return request.param
 
@@ -27,21 +39,24 @@ def ordering(request):
     return request.param
 
 
-def open_world(way, ordering, brokers):
+def open_world(request, way, ordering, brokers):
+    if way.startswith("django"):
+        server = request.getfixturevalue("postgres") if way == "django_once" else None
+        return contextlib.closing(InDjango(way, ordering, brokers, server))
     return contextlib.closing(
         InTestBus(way, ordering) if way == "testbus" else Simulated(way, ordering, brokers)
     )
 
 
 @pytest.fixture
-def world(way, ordering):
-    with open_world(way, ordering, brokers=1) as made:
+def world(request, way, ordering):
+    with open_world(request, way, ordering, brokers=1) as made:
         yield made
 
 
 @pytest.fixture
-def cluster(way, ordering):
-    with open_world(way, ordering, brokers=3) as made:
+def cluster(request, way, ordering):
+    with open_world(request, way, ordering, brokers=3) as made:
         yield made
 
 
@@ -51,6 +66,9 @@ def assert_each_key_ends_in_order(world):
         versions = [int(value[1]) for value in world.values() if value[0] == key]
         assert (versions[0], versions[-1]) == (0, 5), world.values()
         assert all(later <= earlier + 1 for earlier, later in pairwise(versions)), world.values()
+    if world.way == "django_once":
+        dead = {letter.value.decode() for letter in world.dead_letters()}
+        assert world.effects() == sorted(set(VERSIONS) - dead)
 
 
 def failing(world, value, times=99, error=ValueError):
@@ -188,7 +206,7 @@ def test_the_records_of_a_killed_worker_come_again(world):
     assert second.at - first.at == pytest.approx(wait, abs=0.5)
 
 
-@pytest.mark.parametrize("way", ["handler", "join", "receive", "http"])
+@pytest.mark.parametrize("way", ["handler", "join", "receive", "http", *slow("django")])
 @pytest.mark.parametrize("ordering", ["key"])
 def test_a_frozen_worker_loses_its_records_after_the_ack_timeout(world):
     world.define()
@@ -201,6 +219,26 @@ def test_a_frozen_worker_loses_its_records_after_the_ack_timeout(world):
     world.drain()
     assert world.values() == ["a0", "a0", "a1"]
     assert ACK_TIMEOUT - 0.1 <= world.calls[1].at - world.calls[0].at <= ACK_TIMEOUT + 2
+
+
+@pytest.mark.parametrize("way", slow("django_once"))
+@pytest.mark.parametrize("ordering", ["key"])
+def test_a_frozen_workers_transaction_holds_up_only_its_own_key(world):
+    world.define(attempts=2)
+    world.publish("a0", "a1")
+    world.handle = lambda call: world.sleep(1)
+    frozen = world.start()
+    world.until(lambda: world.calls)
+    world.freeze(frozen)
+    world.start()
+    world.wait(ACK_TIMEOUT + 2)
+    world.publish("b0")
+    world.wait(10)
+    assert world.effects() == ["b0"]
+    frozen.end_sessions()
+    world.drain()
+    assert world.attempts() == [("a0", 1), ("b0", 1), ("a0", 1), ("a1", 1)]
+    assert world.effects() == ["a0", "a1", "b0"]
 
 
 @pytest.mark.parametrize("ordering", ["key"])
@@ -227,7 +265,15 @@ def test_a_call_that_exceeds_the_longest_lease_fails(world):
 
 @pytest.mark.parametrize("ordering", ["key"])
 @pytest.mark.parametrize(
-    ("way", "workers"), [("handler", 1), ("handler", 2), ("join", 2), ("receive", 2), ("testbus", 2)]
+    ("way", "workers"),
+    [
+        ("handler", 1),
+        ("handler", 2),
+        ("join", 2),
+        ("receive", 2),
+        ("testbus", 2),
+        pytest.param("django", 2, marks=pytest.mark.slow),
+    ],
 )
 def test_the_retry_of_a_call_that_hangs_goes_to_another_worker(world, workers):
     world.define(attempts=3, max_lease=ACK_TIMEOUT, ack_timeout=60)
@@ -243,6 +289,25 @@ def test_the_retry_of_a_call_that_hangs_goes_to_another_worker(world, workers):
         world.until(lambda: len(world.calls) == 3)
         assert world.attempts()[:2] == [("a0", 1), ("a0", 2)]
         assert world.dead_letters() == []
+
+
+@pytest.mark.parametrize("way", slow("django_once"))
+@pytest.mark.parametrize("ordering", ["key"])
+@pytest.mark.parametrize(("looks", "attempts"), [(False, [1]), (True, [1, 2])])
+def test_a_late_call_counts_unless_it_has_seen_that_its_record_is_lost(world, looks, attempts):
+    async def handle(call):
+        if call.attempt == 1:
+            await world.sleep(3 * ACK_TIMEOUT)
+            assert not looks or call.worker.context.lost
+
+    world.define(attempts=2, max_lease=ACK_TIMEOUT, ack_timeout=60)
+    world.publish("a0")
+    world.handle = handle
+    world.start()
+    world.start()
+    world.drain()
+    assert ([call.attempt for call in world.calls], world.effects()) == (attempts, ["a0"])
+    assert world.dead_letters() == []
 
 
 # -- operators -----------------------------------------------------------------------------
@@ -282,7 +347,9 @@ def test_a_worker_that_starts_after_an_update(world):
             world.drain()
     else:
         world.drain()
-    assert ack_timeout_of(world) == (ACK_TIMEOUT if world.way in ("handler", "testbus") else 20)
+    assert ack_timeout_of(world) == (
+        ACK_TIMEOUT if world.way in ("handler", "testbus", "django", "django_once") else 20
+    )
 
 
 def test_a_seek_repeats_the_records_in_order_although_one_is_being_handled(world):
@@ -294,6 +361,9 @@ def test_a_seek_repeats_the_records_in_order_although_one_is_being_handled(world
     world.until(lambda: "a1" in world.values())
     world.do(lambda bus: bus.seek_group("g", "t", "earliest"))
     world.drain()
+    if world.way == "django_once":
+        assert world.values() == world.effects() == ["a0", "a1", "a2"], "the inbox skips what it has marked"
+        return
     # A response of Receive has the later records of a partition, and nothing tells its caller of the seek.
     goes_on = world.way in ("receive", "http") and world.ordering == "partition"
     assert world.values() == ["a0", "a1", *["a2"] * goes_on, "a0", "a1", "a2"]

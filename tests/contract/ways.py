@@ -1,7 +1,7 @@
 """Runs the same handling function through each way to consume, in virtual time.
 
 A *world* has the topic ``t``, the group ``g`` and any number of workers. ``Simulated`` runs real clients
-against simulated brokers, and ``InTestBus`` runs handlers in a ``TestBus``.
+against simulated brokers, and ``InTestBus`` runs handlers in a ``TestBus``. ``in_django.py`` adds Django.
 """
 
 from __future__ import annotations
@@ -184,6 +184,7 @@ class Harness:
 
 class Simulated(Harness):
     sleep = staticmethod(asyncio.sleep)
+    worker_class = Worker
 
     def __init__(self, way, ordering, brokers):
         super().__init__(way, ordering)
@@ -214,7 +215,7 @@ class Simulated(Harness):
 
     def start(self):
         self._started += 1
-        worker, process = Worker(self), self._stage.program(f"worker-{self._started}")
+        worker, process = self.worker_class(self), self._stage.program(f"worker-{self._started}")
         self._running[worker] = process, self._spawn(process, getattr(worker, f"run_{self.way}"))
         return worker
 
