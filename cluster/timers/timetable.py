@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache
 from importlib.resources import files
-from itertools import count
+from itertools import count, islice
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -84,6 +85,14 @@ def next_tick(schedule: timers_pb2.Schedule, after_us: int) -> int:
         InvalidArgumentError: the cron expression or the time zone is not valid, or there is no such tick.
     """
     return next(_ticks_after(schedule, after_us))
+
+
+def ticks_from(schedule: timers_pb2.Schedule, next_us: int, most: int) -> list[int]:
+    """Return the tick ``next_us`` and those after it. The list is shorter if no more ticks follow."""
+    ticks = [next_us]
+    with suppress(InvalidArgumentError):
+        ticks.extend(islice(_ticks_after(schedule, next_us), most - 1))
+    return ticks
 
 
 def due_ticks(schedule: timers_pb2.Schedule, next_us: int, now_us: int) -> DueTicks:

@@ -15,6 +15,8 @@ from holdfast.apply.toml_text import Keys, Table
 from holdfast.apply.units import Flag
 from holdfast.common.group_position import is_group_position
 from holdfast.common.repartitioning import is_repartitioning
+from holdfast.operations import counts
+from holdfast.operations.former_position import before_filter_change
 from holdfast.settings.group_rules import check_together, unacked_limits, with_changes
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
@@ -40,7 +42,7 @@ class Groups(Kind):
         return {("groups", each.name): self._describe(each) for each in await bus.groups()}
 
     async def write(self, bus: Client, change: Change) -> Table:
-        old = with_changes(GroupDefinition(), self.arguments(change.before or {}))
+        old = self._definition(change.before or {})
         revision = 0
         with suppress(errors.UnknownGroupError):
             group = await bus.group(change.keys[1])
@@ -58,7 +60,7 @@ class Groups(Kind):
         return self._describe(await bus.put_group(change.keys[1], new, replaces=revision))
 
     def needs(self, change: Change) -> list[tuple[Any, ...]]:
-        new = with_changes(GroupDefinition(), self.arguments(change.after))
+        new = self._definition(change.after)
         reads = [(f"topic:{name}", "consume", "manage") for name in (*new.topics, *new.patterns)]
         writes = [(f"topic:{new.dead_letter}", "publish", "manage")] if new.dead_letter else []
         return [(f"group:{change.keys[1]}", "manage"), *reads, *writes]
@@ -122,16 +124,29 @@ class Groups(Kind):
             "may need those records; if the file is behind a deploy, bring it up to date"
         )
 
+    async def count(self, bus: Client, change: Change) -> str:
+        new = self._definition(change.after)
+        if change.before is None:
+            return await counts.of_new_group(bus, new)
+        return await counts.of_group_change(bus, change.keys[1], self._definition(change.before), new)
+
+    def _definition(self, table: Table) -> GroupDefinition:
+        definition: GroupDefinition = with_changes(GroupDefinition(), self.arguments(table))
+        return definition
+
     async def review(self, bus: Client, change: Change) -> list[str]:
+        found = []
         with suppress(errors.UnknownGroupError):
+            if change.before is not None and change.before.get("where") != change.after.get("where"):
+                found.append((await before_filter_change(bus, change.keys[1])).advice)
             if (await bus.group(change.keys[1])).members:
                 super().check(change.before, change.wanted)
                 if lost := [key for key in change.reset if change.after.get(key) != change.reset[key]]:
-                    return [
+                    found.append(
                         f"a running worker may have set {', '.join(lost)}, so the file may be behind a "
                         f"deploy; to leave such options to the handler, write {_HANDLER_OWNS} = true"
-                    ]
-        return []
+                    )
+        return found
 
     def omitted(self, present: Table, named: Table) -> Table:
         return {} if named.get(_HANDLER_OWNS) else super().omitted(present, named)

@@ -16,7 +16,7 @@ Entries = dict[Keys, Table]
 
 #: Removing one of these keys lets more records through, which may be a mistake. The values are the warnings.
 _WIDENING = {
-    "where": "lets through the records that the filter has held back",
+    "where": "lets through all records from now on",
     "exclude": "lets through the records of the excluded topics",
     "start": "gives the group all earlier records, unless it has started",
     "paused": "resumes the schedule",
@@ -75,6 +75,10 @@ class Kind(ABC):
     async def review(self, bus: Client, change: Change) -> list[str]:
         """Ask the real cluster what its copy cannot know. Return warnings, or raise its refusal."""
         return []
+
+    async def count(self, bus: Client, change: Change) -> str:
+        """Return a phrase of ``operations.counts`` if the change removes, skips or repeats records."""
+        return ""
 
     async def spare(self, bus: Client, change: Change) -> str:
         """Take out of a change what would harm running workers or the caller. Return why, if anything."""
@@ -142,12 +146,25 @@ class Kind(ABC):
             if each.fixed and key in wanted and before is not None and old != self.value(wanted, key):
                 raise each.invalid(f"is {each.format(old)}, and cannot change; {self.remedy}")
 
+    def loses(self, change: Change) -> list[str]:
+        """Return the keys of an existing entry whose change may remove or skip records."""
+        if change.before is None:
+            return []
+        values = {
+            key: (self.value(change.before, key), self.value(change.after, key)) for key in self.settings
+        }
+        return [
+            key
+            for key, (old, new) in values.items()
+            if (loss := self.settings[key].loss) and old != new and loss.follows(old, new)
+        ]
+
     def warnings(self, change: Change) -> list[str]:
         """Return a warning for each change that removes, skips or adds records, or may surprise."""
-        found = []
+        found, loses = [], self.loses(change)
         for key, each in self.settings.items():
             old, new = self.value(change.before, key), self.value(change.after, key)
-            if each.loss and change.before is not None and old != new and each.loss.follows(old, new):
+            if each.loss and key in loses:
                 found.append(f"the change of `{key}` {each.loss.warning}")
             if key in change.reset and key in _WIDENING and old != new:
                 found.append(f"the removal of `{key}` {_WIDENING[key]}")

@@ -16,10 +16,12 @@ from holdfast.apply.schemas import Schemas
 from holdfast.apply.toml_text import Keys, Table
 from holdfast.apply.units import Binary, Flag, Headers, Interval, Json
 from holdfast.common.identities import Action
+from holdfast.operations import counts
 from holdfast.settings import losses, units
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import PARTITIONS, TOPIC_SETTINGS
+from holdfast.text.sizes import counted
 
 #: The brokers create this topic with their first audit record.
 AUDIT_TRAIL = ("topics", "holdfast.audit")
@@ -54,6 +56,14 @@ class _Topics(Kind):
             await bus.topic(change.keys[1])  # This raises if the caller may not see the topic.
         return []
 
+    async def count(self, bus: Client, change: Change) -> str:
+        removing = (losses.OLD_RECORDS, losses.REPLACED_RECORDS)
+        keys = [key for key in self.loses(change) if self.settings[key].loss in removing]
+        if not keys:
+            return ""
+        limits = self.arguments({key: change.after[key] for key in keys})
+        return await counts.of_topic_change(bus, change.keys[1], limits) or "deletes 0 records for now"
+
 
 class _Routes(Kind):
     required = ("topics", "to")
@@ -80,8 +90,18 @@ class _Routes(Kind):
             for t in await bus.topics()
             if self.reads(change.after, t.name) and not self.reads(change.before, t.name)
         ]
-        filled = [topic.name for topic in added if any(part.records for part in topic.partition_info)]
-        return [f"the route skips the records that {name} already has" for name in filled]
+        filled = {topic.name: records for topic in added if (records := counts.records_in(topic))}
+        return [
+            f"the route skips the {counted(n, 'record')} that {name} already has"
+            for name, n in filled.items()
+        ]
+
+    async def count(self, bus: Client, change: Change) -> str:
+        where = self.value(change.after, "where")
+        if change.before is None or where == self.value(change.before, "where"):
+            return ""
+        sources = [topic for topic in await bus.topics() if self.reads(change.after, topic.name)]
+        return await counts.of_filter(bus, sources, where, (await bus.route(change.keys[1])).lag)
 
     def why_foreign(self, table: Table, visible: Entries) -> str:
         return "" if ("topics", table["to"]) in visible else f"you have no grant on its target {table['to']}"

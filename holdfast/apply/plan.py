@@ -23,6 +23,7 @@ from holdfast.apply.kind import Change, Entries
 from holdfast.apply.kinds import GRANTS, KINDS, ROUTES
 from holdfast.apply.toml_text import Keys, dotted
 from holdfast.errors import FailedPreconditionError, HoldfastError, PermissionDeniedError, UnknownTopicError
+from holdfast.operations.counts import try_count
 from holdfast.settings.units import Milliseconds
 
 #: This function opens a client of an empty in-memory broker with the given cluster's feature level.
@@ -112,7 +113,8 @@ async def plan(
         with _noting_refusal(refused, change.keys):
             kind = KINDS[change.keys[0]]
             reviewed = await kind.review(bus, change)
-            change.warnings += kind.warnings(change) + reviewed
+            numbers = await try_count(kind.count(bus, change))
+            change.warnings += kind.warnings(change) + ([f"this {numbers}"] if numbers else []) + reviewed
             if authorise:
                 await _authorise(bus, change)
     _report(files, refused)

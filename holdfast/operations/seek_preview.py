@@ -9,11 +9,13 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
-from holdfast import Batch, Client, Cut, PartitionLag, Record
+from holdfast import Batch, Client, Cut, GroupPosition, PartitionLag, Record
+from holdfast.common.group_position import offsets_in
 from holdfast.common.time_window import missed_in_words
 from holdfast.errors import HoldfastError, InvalidArgumentError, StorageError
+from holdfast.text.sizes import counted
 
-Position = Literal["earliest", "latest"] | int | datetime | Cut
+Position = Literal["earliest", "latest"] | int | datetime | Cut | GroupPosition
 
 _AT_ONCE = 8
 _MAX_SAMPLES = 8
@@ -42,12 +44,36 @@ class Move:
 
 @dataclass(frozen=True, slots=True)
 class Preview:
-    """Describes a whole move. ``to`` is fixed, so that "-15m" means the same when the person confirms."""
+    """Describes a whole move. ``to`` is fixed, so that "-15m" means the same when the person confirms.
+
+    Attributes:
+        parked: how many of the skipped records are parked.
+    """
 
     to: Position
     moves: list[Move]
     samples: list[Record]
     warning: str
+    parked: int = 0
+
+    @property
+    def again(self) -> int:
+        """Return how many settled records come again at most."""
+        return sum(move.again for move in self.moves)
+
+    @property
+    def skipped(self) -> int:
+        """Return how many unsettled records are skipped at most."""
+        return sum(move.skipped for move in self.moves)
+
+    def in_words(self) -> str:
+        """Return the counts as a phrase that continues the word "this"."""
+        skipped, again = counted(self.skipped, "unsettled record"), counted(self.again, "settled record")
+        parked = f" ({self.parked:,} parked)" if self.parked else ""
+        return (
+            f"skips {'up to ' * bool(self.skipped)}{skipped}{parked}, "
+            f"and repeats {'up to ' * bool(self.again)}{again}"
+        )
 
 
 async def first_offset(batches: AsyncGenerator[Batch, None], end: int) -> int:
@@ -64,21 +90,36 @@ async def first_offset(batches: AsyncGenerator[Batch, None], end: int) -> int:
     return end if batch is None else batch.first_offset
 
 
-async def preview_seek(bus: Client, chosen: Sequence[PartitionLag], to: Position) -> Preview:
+async def preview_seek(
+    bus: Client, chosen: Sequence[PartitionLag], to: Position, *, samples: bool = True
+) -> Preview:
     """Return the effect of moving a group in the chosen partitions. Nothing is changed.
+
+    Args:
+        samples: also read the first records that would come again.
 
     Raises:
         InvalidArgumentError: a partition does not have the offset.
     """
-    topics = {name: await bus.topic(name) for name in dict.fromkeys(lag.topic for lag in chosen)}
+    # A seek to the end is counted without a grant on the topics.
+    names = dict.fromkeys(lag.topic for lag in chosen if to != "latest")
+    topics = {name: await bus.topic(name) for name in names}
+    present = await bus.group_position(chosen[0].group) if chosen and isinstance(to, GroupPosition) else None
     turn = asyncio.Semaphore(_AT_ONCE)
     missed: list[int] = []
 
-    def replay(lag: PartitionLag, start: Position) -> AsyncGenerator[Batch, None]:
+    def replay(lag: PartitionLag, start: int | datetime | Cut) -> AsyncGenerator[Batch, None]:
         return bus.replay_batches(lag.topic, start=start, partitions=[lag.partition], on_missed=missed.append)
 
     async def resolve(lag: PartitionLag) -> Move:
+        if to == "latest":
+            return Move(lag, lag.end)
         first = topics[lag.topic].partition_info[lag.partition].start_offset
+        if isinstance(to, GroupPosition):
+            topic_id = present.topics.get(lag.topic, (0,))[0] if present else 0
+            offset = dict(enumerate(offsets_in(to, lag.topic, topic_id) or ())).get(lag.partition, first)
+            missed.append(max(first - offset, 0))
+            return Move(lag, min(max(offset, first), lag.end))
         if isinstance(to, datetime | Cut):
             async with turn:
                 return Move(lag, min(await first_offset(replay(lag, to), lag.end), lag.end))
@@ -86,7 +127,7 @@ async def preview_seek(bus: Client, chosen: Sequence[PartitionLag], to: Position
             raise InvalidArgumentError(
                 f"{lag.topic}/{lag.partition} has the offsets {first:,} to {lag.end:,}"
             )
-        return Move(lag, first if to == "earliest" else lag.end if to == "latest" else to)
+        return Move(lag, first if to == "earliest" else to)
 
     async def sample(move: Move) -> Record | None:
         try:
@@ -97,7 +138,18 @@ async def preview_seek(bus: Client, chosen: Sequence[PartitionLag], to: Position
             return None
 
     moves = await asyncio.gather(*map(resolve, chosen))
-    back = [each for each in moves if each.to < each.lag.floor][:_MAX_SAMPLES]
-    samples = await asyncio.gather(*map(sample, back))
-    warning = missed_in_words(sum(missed)) if missed else ""
-    return Preview(to, moves, [each for each in samples if isinstance(each, Record)], warning)
+    back = [each for each in moves if samples and each.to < each.lag.floor][:_MAX_SAMPLES]
+    records = [each for each in await asyncio.gather(*map(sample, back)) if isinstance(each, Record)]
+    warning = missed_in_words(sum(missed)) if any(missed) else ""
+    if isinstance(to, GroupPosition) and present is not None and to.history != present.history:
+        warning = "the position is from another history, so the seek works only if a standby has continued it"
+    return Preview(to, moves, records, warning, await _skipped_parked(bus, moves))
+
+
+async def _skipped_parked(bus: Client, moves: Sequence[Move]) -> int:
+    """Count the parked records that lie before the new position."""
+    ends = {(it.lag.topic, it.lag.partition): it.to for it in moves if it.lag.parked and it.skipped}
+    if all(it.to == it.lag.end for it in moves if (it.lag.topic, it.lag.partition) in ends):
+        return sum(it.lag.parked for it in moves if it.skipped)
+    parked = await bus.retries(moves[0].lag.group, parked=True)
+    return sum(each.offset < ends.get((each.topic, each.partition), 0) for each in parked)

@@ -26,7 +26,7 @@ from holdfast.v1 import bus_pb2 as holdfast_dot_v1_dot_bus__pb2
 from holdfast.v1 import records_pb2 as holdfast_dot_v1_dot_records__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18holdfast/v1/timers.proto\x12\x0bholdfast.v1\x1a\x15holdfast/v1/bus.proto\x1a\x19holdfast/v1/records.proto\"[\n\x12ListDelayedRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05limit\x18\x02 \x01(\r\x12\x0c\n\x04page\x18\x03 \x01(\x0c\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x0b\n\x03key\x18\x05 \x01(\x0c\"U\n\x13ListDelayedResponse\x12+\n\x07records\x18\x01 \x03(\x0b\x32\x1a.holdfast.v1.DelayedRecord\x12\x11\n\tnext_page\x18\x02 \x01(\x0c\"e\n\rDelayedRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tdue_at_us\x18\x02 \x01(\x03\x12#\n\x06record\x18\x03 \x01(\x0b\x32\x13.holdfast.v1.Record\x12\x0e\n\x06\x63ursor\x18\x04 \x01(\x0c\"\xa8\x01\n\x08Schedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12#\n\x06record\x18\x03 \x01(\x0b\x32\x13.holdfast.v1.Record\x12\x0c\n\x04\x63ron\x18\x04 \x01(\t\x12\x10\n\x08timezone\x18\x05 \x01(\t\x12\x10\n\x08\x65very_us\x18\x06 \x01(\x03\x12(\n\x06missed\x18\x07 \x01(\x0e\x32\x18.holdfast.v1.MissedTicks\"\x83\x01\n\x0cScheduleInfo\x12\'\n\x08schedule\x18\x01 \x01(\x0b\x32\x15.holdfast.v1.Schedule\x12\x12\n\ndefined_by\x18\x02 \x01(\t\x12\x12\n\nnext_at_us\x18\x03 \x01(\x03\x12\x12\n\nlast_at_us\x18\x04 \x01(\x03\x12\x0e\n\x06paused\x18\x05 \x01(\x08\"=\n\x12SetScheduleRequest\x12\'\n\x08schedule\x18\x01 \x01(\x0b\x32\x15.holdfast.v1.Schedule\"\"\n\x12GetScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"$\n\x14ListSchedulesRequest\x12\x0c\n\x04page\x18\x01 \x01(\t\"X\n\x15ListSchedulesResponse\x12,\n\tschedules\x18\x01 \x03(\x0b\x32\x19.holdfast.v1.ScheduleInfo\x12\x11\n\tnext_page\x18\x02 \x01(\t\"%\n\x15\x44\x65leteScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16\x44\x65leteScheduleResponse\"4\n\x14PauseScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06paused\x18\x02 \x01(\x08\":\n\x12RunScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x16\n\x0etransaction_id\x18\x02 \x01(\x0c\"\x15\n\x13RunScheduleResponse*o\n\x0bMissedTicks\x12\x1c\n\x18MISSED_TICKS_UNSPECIFIED\x10\x00\x12\x15\n\x11MISSED_TICKS_ONCE\x10\x01\x12\x14\n\x10MISSED_TICKS_ALL\x10\x02\x12\x15\n\x11MISSED_TICKS_SKIP\x10\x03\x32\xa3\x01\n\x06\x44\x65lays\x12G\n\x08Transact\x12\x1c.holdfast.v1.TransactRequest\x1a\x1d.holdfast.v1.TransactResponse\x12P\n\x0bListDelayed\x12\x1f.holdfast.v1.ListDelayedRequest\x1a .holdfast.v1.ListDelayedResponse2\xf5\x03\n\tSchedules\x12I\n\x0bSetSchedule\x12\x1f.holdfast.v1.SetScheduleRequest\x1a\x19.holdfast.v1.ScheduleInfo\x12I\n\x0bGetSchedule\x12\x1f.holdfast.v1.GetScheduleRequest\x1a\x19.holdfast.v1.ScheduleInfo\x12V\n\rListSchedules\x12!.holdfast.v1.ListSchedulesRequest\x1a\".holdfast.v1.ListSchedulesResponse\x12Y\n\x0e\x44\x65leteSchedule\x12\".holdfast.v1.DeleteScheduleRequest\x1a#.holdfast.v1.DeleteScheduleResponse\x12M\n\rPauseSchedule\x12!.holdfast.v1.PauseScheduleRequest\x1a\x19.holdfast.v1.ScheduleInfo\x12P\n\x0bRunSchedule\x12\x1f.holdfast.v1.RunScheduleRequest\x1a .holdfast.v1.RunScheduleResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18holdfast/v1/timers.proto\x12\x0bholdfast.v1\x1a\x15holdfast/v1/bus.proto\x1a\x19holdfast/v1/records.proto\"[\n\x12ListDelayedRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05limit\x18\x02 \x01(\r\x12\x0c\n\x04page\x18\x03 \x01(\x0c\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x0b\n\x03key\x18\x05 \x01(\x0c\"U\n\x13ListDelayedResponse\x12+\n\x07records\x18\x01 \x03(\x0b\x32\x1a.holdfast.v1.DelayedRecord\x12\x11\n\tnext_page\x18\x02 \x01(\x0c\"e\n\rDelayedRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tdue_at_us\x18\x02 \x01(\x03\x12#\n\x06record\x18\x03 \x01(\x0b\x32\x13.holdfast.v1.Record\x12\x0e\n\x06\x63ursor\x18\x04 \x01(\x0c\"\xa8\x01\n\x08Schedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12#\n\x06record\x18\x03 \x01(\x0b\x32\x13.holdfast.v1.Record\x12\x0c\n\x04\x63ron\x18\x04 \x01(\t\x12\x10\n\x08timezone\x18\x05 \x01(\t\x12\x10\n\x08\x65very_us\x18\x06 \x01(\x03\x12(\n\x06missed\x18\x07 \x01(\x0e\x32\x18.holdfast.v1.MissedTicks\"\x9a\x01\n\x0cScheduleInfo\x12\'\n\x08schedule\x18\x01 \x01(\x0b\x32\x15.holdfast.v1.Schedule\x12\x12\n\ndefined_by\x18\x02 \x01(\t\x12\x12\n\nnext_at_us\x18\x03 \x01(\x03\x12\x12\n\nlast_at_us\x18\x04 \x01(\x03\x12\x0e\n\x06paused\x18\x05 \x01(\x08\x12\x15\n\rnext_ticks_us\x18\x06 \x03(\x03\"=\n\x12SetScheduleRequest\x12\'\n\x08schedule\x18\x01 \x01(\x0b\x32\x15.holdfast.v1.Schedule\"\"\n\x12GetScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"$\n\x14ListSchedulesRequest\x12\x0c\n\x04page\x18\x01 \x01(\t\"X\n\x15ListSchedulesResponse\x12,\n\tschedules\x18\x01 \x03(\x0b\x32\x19.holdfast.v1.ScheduleInfo\x12\x11\n\tnext_page\x18\x02 \x01(\t\"%\n\x15\x44\x65leteScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16\x44\x65leteScheduleResponse\"4\n\x14PauseScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06paused\x18\x02 \x01(\x08\":\n\x12RunScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x16\n\x0etransaction_id\x18\x02 \x01(\x0c\"\x15\n\x13RunScheduleResponse*o\n\x0bMissedTicks\x12\x1c\n\x18MISSED_TICKS_UNSPECIFIED\x10\x00\x12\x15\n\x11MISSED_TICKS_ONCE\x10\x01\x12\x14\n\x10MISSED_TICKS_ALL\x10\x02\x12\x15\n\x11MISSED_TICKS_SKIP\x10\x03\x32\xa3\x01\n\x06\x44\x65lays\x12G\n\x08Transact\x12\x1c.holdfast.v1.TransactRequest\x1a\x1d.holdfast.v1.TransactResponse\x12P\n\x0bListDelayed\x12\x1f.holdfast.v1.ListDelayedRequest\x1a .holdfast.v1.ListDelayedResponse2\xf5\x03\n\tSchedules\x12I\n\x0bSetSchedule\x12\x1f.holdfast.v1.SetScheduleRequest\x1a\x19.holdfast.v1.ScheduleInfo\x12I\n\x0bGetSchedule\x12\x1f.holdfast.v1.GetScheduleRequest\x1a\x19.holdfast.v1.ScheduleInfo\x12V\n\rListSchedules\x12!.holdfast.v1.ListSchedulesRequest\x1a\".holdfast.v1.ListSchedulesResponse\x12Y\n\x0e\x44\x65leteSchedule\x12\".holdfast.v1.DeleteScheduleRequest\x1a#.holdfast.v1.DeleteScheduleResponse\x12M\n\rPauseSchedule\x12!.holdfast.v1.PauseScheduleRequest\x1a\x19.holdfast.v1.ScheduleInfo\x12P\n\x0bRunSchedule\x12\x1f.holdfast.v1.RunScheduleRequest\x1a .holdfast.v1.RunScheduleResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,8 +34,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'holdfast.v1.timers_pb2', _g
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013holdfast.v1P\001Z\026holdfast/v1;holdfastv1'
-  _globals['_MISSEDTICKS']._serialized_start=1108
-  _globals['_MISSEDTICKS']._serialized_end=1219
+  _globals['_MISSEDTICKS']._serialized_start=1131
+  _globals['_MISSEDTICKS']._serialized_end=1242
   _globals['_LISTDELAYEDREQUEST']._serialized_start=91
   _globals['_LISTDELAYEDREQUEST']._serialized_end=182
   _globals['_LISTDELAYEDRESPONSE']._serialized_start=184
@@ -45,27 +45,27 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SCHEDULE']._serialized_start=375
   _globals['_SCHEDULE']._serialized_end=543
   _globals['_SCHEDULEINFO']._serialized_start=546
-  _globals['_SCHEDULEINFO']._serialized_end=677
-  _globals['_SETSCHEDULEREQUEST']._serialized_start=679
-  _globals['_SETSCHEDULEREQUEST']._serialized_end=740
-  _globals['_GETSCHEDULEREQUEST']._serialized_start=742
-  _globals['_GETSCHEDULEREQUEST']._serialized_end=776
-  _globals['_LISTSCHEDULESREQUEST']._serialized_start=778
-  _globals['_LISTSCHEDULESREQUEST']._serialized_end=814
-  _globals['_LISTSCHEDULESRESPONSE']._serialized_start=816
-  _globals['_LISTSCHEDULESRESPONSE']._serialized_end=904
-  _globals['_DELETESCHEDULEREQUEST']._serialized_start=906
-  _globals['_DELETESCHEDULEREQUEST']._serialized_end=943
-  _globals['_DELETESCHEDULERESPONSE']._serialized_start=945
-  _globals['_DELETESCHEDULERESPONSE']._serialized_end=969
-  _globals['_PAUSESCHEDULEREQUEST']._serialized_start=971
-  _globals['_PAUSESCHEDULEREQUEST']._serialized_end=1023
-  _globals['_RUNSCHEDULEREQUEST']._serialized_start=1025
-  _globals['_RUNSCHEDULEREQUEST']._serialized_end=1083
-  _globals['_RUNSCHEDULERESPONSE']._serialized_start=1085
-  _globals['_RUNSCHEDULERESPONSE']._serialized_end=1106
-  _globals['_DELAYS']._serialized_start=1222
-  _globals['_DELAYS']._serialized_end=1385
-  _globals['_SCHEDULES']._serialized_start=1388
-  _globals['_SCHEDULES']._serialized_end=1889
+  _globals['_SCHEDULEINFO']._serialized_end=700
+  _globals['_SETSCHEDULEREQUEST']._serialized_start=702
+  _globals['_SETSCHEDULEREQUEST']._serialized_end=763
+  _globals['_GETSCHEDULEREQUEST']._serialized_start=765
+  _globals['_GETSCHEDULEREQUEST']._serialized_end=799
+  _globals['_LISTSCHEDULESREQUEST']._serialized_start=801
+  _globals['_LISTSCHEDULESREQUEST']._serialized_end=837
+  _globals['_LISTSCHEDULESRESPONSE']._serialized_start=839
+  _globals['_LISTSCHEDULESRESPONSE']._serialized_end=927
+  _globals['_DELETESCHEDULEREQUEST']._serialized_start=929
+  _globals['_DELETESCHEDULEREQUEST']._serialized_end=966
+  _globals['_DELETESCHEDULERESPONSE']._serialized_start=968
+  _globals['_DELETESCHEDULERESPONSE']._serialized_end=992
+  _globals['_PAUSESCHEDULEREQUEST']._serialized_start=994
+  _globals['_PAUSESCHEDULEREQUEST']._serialized_end=1046
+  _globals['_RUNSCHEDULEREQUEST']._serialized_start=1048
+  _globals['_RUNSCHEDULEREQUEST']._serialized_end=1106
+  _globals['_RUNSCHEDULERESPONSE']._serialized_start=1108
+  _globals['_RUNSCHEDULERESPONSE']._serialized_end=1129
+  _globals['_DELAYS']._serialized_start=1245
+  _globals['_DELAYS']._serialized_end=1408
+  _globals['_SCHEDULES']._serialized_start=1411
+  _globals['_SCHEDULES']._serialized_end=1912
 # @@protoc_insertion_point(module_scope)

@@ -72,18 +72,20 @@ class Schedule(_message.Message):
     def __init__(self, name: _Optional[str] = ..., topic: _Optional[str] = ..., record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., every_us: _Optional[int] = ..., missed: _Optional[_Union[MissedTicks, str]] = ...) -> None: ...
 
 class ScheduleInfo(_message.Message):
-    __slots__ = ("schedule", "defined_by", "next_at_us", "last_at_us", "paused")
+    __slots__ = ("schedule", "defined_by", "next_at_us", "last_at_us", "paused", "next_ticks_us")
     SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     DEFINED_BY_FIELD_NUMBER: _ClassVar[int]
     NEXT_AT_US_FIELD_NUMBER: _ClassVar[int]
     LAST_AT_US_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    NEXT_TICKS_US_FIELD_NUMBER: _ClassVar[int]
     schedule: Schedule
     defined_by: str
     next_at_us: int
     last_at_us: int
     paused: bool
-    def __init__(self, schedule: _Optional[_Union[Schedule, _Mapping]] = ..., defined_by: _Optional[str] = ..., next_at_us: _Optional[int] = ..., last_at_us: _Optional[int] = ..., paused: bool = ...) -> None: ...
+    next_ticks_us: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, schedule: _Optional[_Union[Schedule, _Mapping]] = ..., defined_by: _Optional[str] = ..., next_at_us: _Optional[int] = ..., last_at_us: _Optional[int] = ..., paused: bool = ..., next_ticks_us: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SetScheduleRequest(_message.Message):
     __slots__ = ("schedule",)

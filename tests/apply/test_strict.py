@@ -64,7 +64,7 @@ async def test_strict_warns_when_it_lets_more_records_through(bus, entry, key, v
     await apply(bus, f"{entry}.{key} = {value}")
     text = EXAMPLE.replace('where = "json.cents >= 10000"', "") if entry == "routes.bulk" else EXAMPLE
     (change,) = await apply(bus, text, strict=True)
-    (warning,) = change.warnings
+    warning = change.warnings[0]
     assert warning.startswith(f"the removal of `{key}`")
 
 

@@ -373,8 +373,15 @@ async def test_a_move_is_previewed_and_changes_nothing_before_it_is_confirmed(sh
     assert "3 records would be delivered again" in words(page)
     assert "holdfast group seek billing --to 2 --topic orders" in words(page)
     assert (await shop.bus.lag("billing"))[0].records == 2
-    await shop.http.post("/groups/billing/move", data=hidden_fields(page))
+    former = str(await shop.bus.group_position("billing"))
+    assert former in words(page)
+    done = await shop.http.post("/groups/billing/move", data=hidden_fields(page), follow_redirects=True)
     assert (await shop.bus.lag("billing"))[0].records == 5
+    way_back = html.unescape(re.search(r'href="([^"]*)">See the way back', done.text)[1])
+    page = (await shop.http.get(way_back)).text
+    assert "Up to 3 records would be skipped" in words(page)
+    await shop.http.post("/groups/billing/move", data=hidden_fields(page))
+    assert str(await shop.bus.group_position("billing")) == former
 
 
 async def test_a_parked_record_is_discarded_after_a_question(shop):

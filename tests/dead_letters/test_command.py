@@ -82,7 +82,9 @@ def test_discard_names_the_count_when_it_asks_for_confirmation(
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True, raising=False)
     monkeypatch.setattr(typer, "confirm", lambda question, **_: asked.append(question) or answer)
     assert run(["dead-letter", "discard", "t", "--group", "billing", "-e", "b:1"]) == (0 if answer else 1)
-    assert asked == ["In cluster shop at b:1: Discard 7 dead letters of t permanently?"]
+    assert asked == [
+        "In cluster shop at b:1: This discards 7 dead letters. Discard these dead letters of t permanently?"
+    ]
     assert [limit for _, limit in bus.discarded] == discarded
 
 

@@ -54,12 +54,6 @@ async def print_letters(
         note(f"no dead letters in {topic}{fit}")
 
 
-async def count_letters(bus: holdfast.Client, topic: str, chosen: DeadLetterFilter, limit: int | None) -> int:
-    """Count the dead letters that a discard would remove."""
-    await note_unknown_group(bus, chosen.group)
-    return (await bus.discard_dead_letters(topic, chosen, limit=limit, dry_run=True)).matched
-
-
 async def run_redrive(
     bus: holdfast.Client,
     topic: str,

@@ -6,11 +6,10 @@ import asyncio
 from collections.abc import Sequence
 
 import holdfast
-from holdfast.cli.framework.times import Position
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result, Table
 from holdfast.errors import FailedPreconditionError, HoldfastError
-from holdfast.operations.seek_preview import preview_seek
+from holdfast.operations.seek_preview import Position, Preview, preview_seek
 
 
 async def seek_topics(
@@ -26,7 +25,7 @@ async def seek_topics(
     Args:
         topics: the topics to move in. Without any, the group moves in all its topics.
     """
-    if not topics and isinstance(to, holdfast.Cut):
+    if not topics and isinstance(to, holdfast.Cut | holdfast.GroupPosition):
         # One call is enough, because the brokers check all topics before they move the group in any.
         return await bus.seek_group(group, None, to, timeout=timeout)
     if not topics:
@@ -53,8 +52,8 @@ async def preview_topics(
     to: Position,
     partitions: Sequence[int],
     timeout: float,
-) -> Result:
-    """Describe what ``seek_topics`` would do in each partition.
+) -> Preview:
+    """Work out what ``seek_topics`` would do in each partition.
 
     Raises:
         FailedPreconditionError: the group does not read one of the topics or partitions.
@@ -67,7 +66,11 @@ async def preview_topics(
             what = "every given partition of " if known else ""
             raise FailedPreconditionError(f"group {group!r} does not read {what}{topic!r}")
         chosen += [known[number] for number in sorted(set(partitions) or known)]
-    preview = await preview_seek(bus, chosen, to)
+    return await preview_seek(bus, chosen, to, samples=False)
+
+
+def preview_result(group: str, preview: Preview) -> Result:
+    """Describe a dry run."""
     names = ("topic", "partition", "from", "to", "again", "skipped")
     rows = [
         (it.lag.topic, it.lag.partition, it.lag.floor, it.to, it.again, it.skipped) for it in preview.moves
@@ -76,9 +79,9 @@ async def preview_topics(
         note(f"warning: {preview.warning}")
     moves = [dict(zip(names, row, strict=True)) for row in rows]
     return Result(
-        {"group": group, "dry_run": True, "partitions": moves},
+        {"group": group, "dry_run": True, "partitions": moves, "skipped_parked": preview.parked},
         Table([name.upper() for name in names], rows),
-        Note("nothing was moved; AGAIN and SKIPPED are upper bounds"),
+        Note(f"nothing was moved; the seek {preview.in_words()}"),
     )
 
 

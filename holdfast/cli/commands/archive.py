@@ -11,7 +11,7 @@ import typer
 
 from holdfast.cli.commands.archive_repair import NO_MARKER, forget, repair, verified
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.confirming import check_given, confirm
+from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import Yes
 from holdfast.cli.output.gaps import describe_ranges
 from holdfast.cli.output.printing import note
@@ -61,10 +61,10 @@ def set_archive(
         risk = "--take-over deletes archived records that a former or copied cluster needs if it still runs"
         confirm(yes, risk, f"{risk}. Is that cluster gone for good?", "nothing was changed")
     if lost:
-        topics = session.call(lambda bus: bus.archive_status(timeout=session.timeout)).topics
-        records = counted(sum(each.records for each in topics), "archived record")
-        risk = f"--lost leaves up to {records} unreadable until you repair or forget them"
-        confirm(yes, risk, f"{risk}. Are the files gone, and not only unmounted?", "nothing was changed")
+        from holdfast.operations.counts import of_lost_archive
+
+        effect, question = counting(session, of_lost_archive)(), "Are the files gone, and not only unmounted?"
+        confirm(yes, f"--lost {effect}", question, "nothing was changed", count=lambda: effect)
     # Make a relative path absolute, unless it has a colon: it may be a mistyped URL such as s3:/bucket.
     if location.strip() and ":" not in location and not location.startswith("/"):
         location = str(Path(location).expanduser().resolve())
@@ -143,7 +143,9 @@ def unknown(
     Result([], names, notes=names if delete and wants_json() else ()).print()
     if delete and names:
         risk = f"{objects} may hold the only copy of another cluster's records, or of records for export-lost"
-        confirm(yes, risk, f"{risk}. Delete for good?", "nothing was deleted")
+        confirm(
+            yes, risk, f"{risk}. Delete for good?", "nothing was deleted", count=lambda: f"deletes {objects}"
+        )
         session.call(lambda bus: bus.delete_unknown_archive_objects(names, timeout=session.timeout))
     return Result(
         {"objects": names, "deleted": delete}, Note(f"{'deleted' if delete else 'found'} {objects}")

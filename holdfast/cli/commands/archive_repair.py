@@ -96,8 +96,8 @@ def forget(
     if report.damage:
         for line in describe_ranges(found for each in report.objects for found in each.damage):
             note(f"missing or damaged: {line}")
-        what = f"{counted(report.damaged_offsets, 'offset')} of {topic} for good"
-        confirm(yes, f"this gives up {what}", f"Give up {what}?", "nothing was given up")
+        effect = f"gives up {counted(report.damaged_offsets, 'offset')} of {topic} for good"
+        confirm(yes, f"this {effect}", "Give them up?", "nothing was given up", count=lambda: effect)
     gaps = session.call(lambda bus: bus.forget_archived(report, timeout=session.timeout))
     lines = describe_ranges(gaps) or ["nothing, because all records can be read"]
     return Result({"gaps": gaps}, (f"gave up {line}" for line in lines))

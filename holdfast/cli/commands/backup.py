@@ -320,12 +320,18 @@ def restore(
 
     def ask(gaps: Sequence[ArchiveGap]) -> None:
         progress.clear()
-        # Ask only at a terminal. A script needs no --yes, because a restore does not change the backup.
-        if not yes and sys.stdin.isatty():
-            for line in describe_ranges(gaps):
-                note(f"missing or damaged in the backup: {line}")
-            cluster = f"the new cluster at {data_dir}"
-            confirm(yes, "", "Restore without these records?", "the restore was not finished", cluster)
+        for line in describe_ranges(gaps):
+            note(f"missing or damaged in the backup: {line}")
+        offsets = counted(sum(gap.end_offset - gap.start_offset for gap in gaps), "offset")
+        confirm(
+            yes,
+            "",
+            "Restore without these records?",
+            "the restore was not finished",
+            f"the new cluster at {data_dir}",
+            count=lambda: f"gives up {offsets}",
+            scripts_pass=True,  # A restore does not change the backup.
+        )
 
     with progress:
         done = restoring.restore(

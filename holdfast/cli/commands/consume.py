@@ -7,7 +7,8 @@ from typing import Annotated, Literal
 import typer
 
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.options import Attempts, StopAfter
+from holdfast.cli.framework.confirming import confirm, counting
+from holdfast.cli.framework.options import Attempts, StopAfter, Yes
 from holdfast.cli.framework.times import parse_position, parse_seconds
 
 
@@ -66,15 +67,18 @@ def consume(
             "--name", metavar="NAME", help="A name for this member, shown by `holdfast group describe`."
         ),
     ] = "",
+    yes: Yes = False,
 ) -> None:
     """Print and acknowledge a group's records until Ctrl-C.
 
-    Each record is acknowledged after it is printed. The group receives unacknowledged records again.
+    Each record is acknowledged after it is printed. The group receives unacknowledged records again. In a
+    terminal, the command asks before it takes records from other members.
 
     If the group has a definition, the command joins it as a member. Otherwise the command creates a
     definition only if you pass --member, --ordering, --attempts or --dead-letter.
     """
     from holdfast.cli.actions.consuming import ConsumeRequest, MemberRequest, print_group
+    from holdfast.operations.counts import of_joining
 
     initial = parse_position(start, "--from")
     if isinstance(initial, int):
@@ -90,4 +94,8 @@ def consume(
         name=name,
         member=MemberRequest(member, ordering, attempts, dead_letter),
     )
+    if taken := counting(session, lambda bus: of_joining(bus, group))():
+        question = "Acknowledge them, so that no other member gets them?"
+        otherwise = f"nothing was consumed; to only read: holdfast replay {topics[0]} --follow"
+        confirm(yes, "", question, otherwise, count=lambda: taken, scripts_pass=True)
     session.call(lambda bus: print_group(bus, request))

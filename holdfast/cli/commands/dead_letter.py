@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from dataclasses import dataclass
 from inspect import signature
 from typing import TYPE_CHECKING, Annotated, Any
@@ -10,14 +9,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from holdfast.cli.framework.command import Session, add_options, command
-from holdfast.cli.framework.confirming import check_given, confirm
+from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import Limit, Yes, record_place
 from holdfast.cli.framework.times import parse_moment
 from holdfast.cli.output.results import Result
 from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
-    from holdfast import DeadLetterFilter
+    from holdfast import Client, DeadLetterFilter
 
 app = typer.Typer(help="List, redrive and discard dead letters.", no_args_is_help=True)
 
@@ -159,13 +158,17 @@ def redrive(
     """
     topic, chosen = _Selection(**given).parse(topic)
     from holdfast import DeadLetterFilter
+    from holdfast.operations.counts import of_redrive
 
-    if chosen == DeadLetterFilter():  # Users seldom mean to redrive everything.
+    if not dry_run:
         confirm(
-            yes or dry_run,
+            yes or chosen != DeadLetterFilter(),  # Users seldom mean to redrive everything.
             f"this redrives all dead letters of {topic} (options such as --group and --error select some)",
             f"Redrive all dead letters of {topic}?",
             "nothing was done",
+            count=counting(
+                session, lambda bus: of_redrive(bus, topic, chosen, to=to, limit=limit, force=force)
+            ),
         )
     from holdfast.cli.actions.dead_letters import run_redrive
 
@@ -191,16 +194,25 @@ def discard(
     Their records stay in the dead-letter topic until retention removes them.
     """
     topic, chosen = _Selection(**given).parse(topic)
-    from holdfast.cli.actions.dead_letters import count_letters, run_discard
+    from holdfast.cli.actions.dead_letters import run_discard
+    from holdfast.cli.actions.unknown_group import note_unknown_group
 
-    if not yes and not dry_run:
-        count = 1
-        # Count only at a terminal, because elsewhere the confirmation fails without showing the count.
-        if sys.stdin.isatty():
-            count = session.call(lambda bus: count_letters(bus, topic, chosen, limit))
-            limit = count  # Do not discard more dead letters than the user has confirmed.
-        if not count:
-            return Result({"matched": 0, "discarded": 0}, notes=[f"{topic} has no such dead letters"])
-        question = f"Discard {counted(count, 'dead letter')} of {topic} permanently?"
-        confirm(yes, f"this discards dead letters of {topic} permanently", question, "nothing was discarded")
+    async def count_letters(bus: Client) -> str:
+        nonlocal limit
+        matched = (await bus.discard_dead_letters(topic, chosen, limit=limit, dry_run=True)).matched
+        if not yes:
+            limit = matched  # Do not discard more dead letters than the user has confirmed.
+        return f"discards {counted(matched, 'dead letter')}"
+
+    def count() -> str:
+        phrase = counting(session, count_letters)()
+        if limit == 0:
+            session.call(lambda bus: note_unknown_group(bus, chosen.group))
+            Result({"matched": 0, "discarded": 0}, notes=[f"{topic} has no such dead letters"]).print()
+            raise typer.Exit
+        return phrase
+
+    if not dry_run:
+        what = f"dead letters of {topic} permanently"
+        confirm(yes, f"this discards {what}", f"Discard these {what}?", "nothing was discarded", count=count)
     return session.call(lambda bus: run_discard(bus, topic, chosen, limit=limit, dry_run=dry_run))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.confirming import confirm
+from holdfast.cli.framework.confirming import confirm, counting
 from holdfast.cli.framework.options import Yes
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.results import Note, Result, Text
@@ -59,13 +59,16 @@ def erase(
     Run `holdfast vacuum` afterwards to remove their bytes from the disks.
     """
     from holdfast.cli.output.progress import ProgressBar
+    from holdfast.operations.counts import of_erase
 
     names, raw = [*(topics or ()), *(patterns or ())], [os.fsencode(key) for key in keys]
     if not names:
         raise typer.BadParameter("name at least one --topic or --pattern.")
     shown = ", ".join(map(readable, raw[:_SHOWN])) + f" and {len(raw) - _SHOWN} more" * (len(raw) > _SHOWN)
     question = f"Erase all records of {shown} from {', '.join(names)}?"
-    confirm(yes or dry_run, "an erase cannot be undone", question, "nothing was erased")
+    if not dry_run:
+        count = counting(session, lambda bus: of_erase(bus, names, raw))
+        confirm(yes, "an erase cannot be undone", question, "nothing was erased", count=count)
     with ProgressBar("erase") as bar:
         done = session.call(
             lambda bus: bus.erase(names, raw, dry_run=dry_run, on_progress=bar.update, timeout=timeout)

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from holdfast.cli.commands import group_lag, group_records, group_replay, group_resolve
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.confirming import confirm
+from holdfast.cli.framework.confirming import confirm, counting
 from holdfast.cli.framework.options import Group, Yes
 from holdfast.cli.framework.setting_options import parse_options, setting_options
 from holdfast.cli.framework.times import parsing
 from holdfast.cli.output.printing import note, say
 from holdfast.cli.output.results import Result, Table, wants_json
+from holdfast.common.group_position import is_group_position
 from holdfast.errors import FailedPreconditionError, PermissionDeniedError, UnavailableError
 from holdfast.settings.group_rules import split_backoff, with_changes
 from holdfast.settings.groups import GROUP_SETTINGS
 
 if TYPE_CHECKING:
-    from holdfast import Client, GroupDiagnosis, GroupInfo
+    from holdfast import Client, GroupInfo, GroupPosition
 
 app = typer.Typer(
     help="Manage consumer groups, their positions and their retries.",
@@ -61,27 +63,29 @@ def list_groups(
 
 @command(app, "describe")
 def describe(session: Session, name: Group) -> Result:
-    """Show a group's definition, members and partitions.
+    """Show a group's definition, position, members and partitions.
 
     The output also says whether more workers would help.
     """
     from holdfast.cli.output.groups import group_result
     from holdfast.operations.disks import of_slow_leader
 
-    async def ask(bus: Client) -> tuple[GroupInfo, GroupDiagnosis | None]:
+    async def ask(bus: Client) -> Result:
         group = await bus.group(name, timeout=session.timeout)
         try:
             for slow in of_slow_leader(await bus.cluster_health()):
                 (note if wants_json() else say)(f"{slow.title}. {slow.advice} Run: {slow.command}")
         except (PermissionDeniedError, UnavailableError) as error:
             note(f"the leader's disk was not checked: {error.message}")
-        try:
-            return group, await bus.diagnose_group(name, timeout=session.timeout)
-        except (FailedPreconditionError, PermissionDeniedError):
-            # The diagnosis needs newer brokers and a grant to consume. The group is shown without it.
-            return group, None
+        # Old brokers give neither of these, and the diagnosis needs a grant to consume.
+        diagnosis = position = None
+        with suppress(FailedPreconditionError, PermissionDeniedError):
+            diagnosis = await bus.diagnose_group(name, timeout=session.timeout)
+        with suppress(FailedPreconditionError):
+            position = await bus.group_position(name, timeout=session.timeout)
+        return group_result(group, diagnosis, position)
 
-    return group_result(*session.call(ask))
+    return session.call(ask)
 
 
 @command(app, "create")
@@ -103,34 +107,59 @@ def create(session: Session, name: Group, backoff: Backoff = None, **given: Any)
 
 @command(app, "update")
 @setting_options(GROUP_SETTINGS, creates=False)
-def update(session: Session, name: Group, backoff: Backoff = None, **given: Any) -> Result:
+def update(session: Session, name: Group, backoff: Backoff = None, yes: Yes = False, **given: Any) -> Result:
     """Change a group's definition.
 
-    The change applies immediately, also to connected members. Options that you omit keep their values.
+    The change applies immediately, also to connected members. Options that you omit keep their values. In a
+    terminal, the command asks before it changes the filter.
     """
     changes = _parse(given, backoff)
     if not changes:
         raise typer.BadParameter(
             "nothing to change: give --topic, --attempts, --backoff, --dead-letter or another option."
         )
+    if "start" in changes and is_group_position(str(changes["start"])):
+        raise typer.BadParameter("a position moves an existing group only by `holdfast group seek`.")
     from holdfast.cli.output.groups import group_result
     from holdfast.common.redefining import retry_if_redefined
+    from holdfast.operations.former_position import before_filter_change
 
-    return group_result(
-        session.call(lambda bus: retry_if_redefined(lambda: _update(bus, name, changes, session.timeout)))
-    )
+    refilters = _confirm_update(session, name, changes, yes)
+
+    async def work(bus: Client) -> Result:
+        former = await before_filter_change(bus, name) if refilters else None
+        if former is not None:
+            note(former.advice)
+        group = await retry_if_redefined(lambda: _update(bus, name, changes, session.timeout))
+        return group_result(group, former=former.position if former else None)
+
+    return session.call(work)
 
 
 @command(app, "delete")
 def delete(session: Session, name: Group, yes: Yes = False) -> Result:
     """Delete a group with its positions and pending retries.
 
-    The group must have no members.
+    The group must have no members. The command prints how to create the group again at its position.
     """
-    what = f"group {name} with its positions"
-    confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted")
-    session.call(lambda bus: bus.delete_group(name, timeout=session.timeout))
-    return Result({"deleted": name}, f"deleted {name}")
+    from holdfast.operations.counts import of_group_deletion
+    from holdfast.operations.former_position import before_deletion
+
+    async def work(bus: Client) -> GroupPosition | None:
+        former = await before_deletion(bus, name)
+        note(former.advice)
+        await bus.delete_group(name, timeout=session.timeout)
+        return former.position
+
+    what, count = (
+        f"group {name} with its positions",
+        counting(session, lambda bus: of_group_deletion(bus, name)),
+    )
+    confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted", count=count)
+    position = session.call(work)
+    return Result(
+        {"deleted": name} | ({"former_position": str(position)} if position else {}), f"deleted {name}"
+    )
 
 
 app.command("seek")(group_records.seek)
@@ -140,6 +169,25 @@ app.command("dead-letter")(group_resolve.dead_letter)
 app.command("discard")(group_resolve.discard)
 app.command("restore")(group_records.restore)
 app.command("lag")(group_lag.lag)
+
+
+def _confirm_update(session: Session, name: str, changes: dict[str, Any], yes: bool) -> bool:
+    """Say which records an update concerns, ask if it changes the filter, and tell whether it does."""
+    from holdfast.operations.counts import changes_filter, of_group_change
+
+    if changes.keys().isdisjoint(("topics", "patterns", "exclude", "where")):
+        return False
+    old = session.call(lambda bus: bus.group(name, timeout=session.timeout)).definition
+    if old is None:
+        return False  # The update itself refuses such a group.
+    new = with_changes(old, changes)
+    refilters, count = (
+        changes_filter(old, new),
+        counting(session, lambda bus: of_group_change(bus, name, old, new)),
+    )
+    question = f"Change the filter of group {name}?"
+    confirm(yes or not refilters, "", question, "nothing was changed", count=count, scripts_pass=True)
+    return refilters
 
 
 async def _update(bus: Client, name: str, changes: dict[str, Any], timeout: float) -> GroupInfo:

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.confirming import check_given, confirm
+from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import Group, GroupTopics, Limit, Yes, record_place
-from holdfast.cli.framework.times import parse_position
+from holdfast.cli.framework.times import parse_group_position
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result, wants_json
 from holdfast.text.sizes import counted
@@ -35,7 +35,9 @@ def seek(
     to: Annotated[
         str,
         typer.Option(
-            "--to", metavar="POSITION", help="The new position: earliest, latest, a cut, an offset or a time."
+            "--to",
+            metavar="POSITION",
+            help="The new position: earliest, latest, a group's position, a cut, an offset or a time.",
         ),
     ],
     topics: GroupTopics = None,
@@ -50,9 +52,10 @@ def seek(
 ) -> Result:
     """Move a group to another position.
 
-    The group receives the records after that position again, even if it has settled them.
+    The group receives the records after that position again, even if it has settled them. The command prints
+    the former position, to which a second seek can return.
     """
-    at = parse_position(to, "--to")
+    at = parse_group_position(to, "--to")
     named = list(dict.fromkeys(topics or ()))
     for topic in named:
         check_given(topic, "--topic", "all topics of the group")
@@ -63,17 +66,24 @@ def seek(
     where = ", ".join(named) or "all its topics"
     where = f"in partition {', '.join(map(str, partitions))} of {where}" if partitions else f"in {where}"
     move = f"group {name} to {to} {where}"
-    confirm(yes or dry_run, f"this moves {move}", f"Move {move}?", "nothing was moved")
-    from holdfast.cli.actions.seeking import preview_topics, seek_topics
+    from holdfast.cli.actions.seeking import preview_result, preview_topics, seek_topics
     from holdfast.cli.output.groups import group_result
+    from holdfast.operations.former_position import before_seek
 
+    chosen = (name, named, at, partitions or (), session.timeout)
     if dry_run:
-        return session.call(
-            lambda bus: preview_topics(bus, name, named, at, partitions or (), session.timeout)
-        )
-    return group_result(
-        session.call(lambda bus: seek_topics(bus, name, named, at, partitions or (), session.timeout))
-    )
+        return preview_result(name, session.call(lambda bus: preview_topics(bus, *chosen)))
+
+    async def count(bus: holdfast.Client) -> str:
+        return (await preview_topics(bus, *chosen)).in_words()
+
+    async def work(bus: holdfast.Client) -> Result:
+        former = await before_seek(bus, name, topic=named, partition=partitions)
+        note(former.advice)
+        return group_result(await seek_topics(bus, *chosen), former=former.position)
+
+    confirm(yes, f"this moves {move}", f"Move {move}?", "nothing was moved", count=counting(session, count))
+    return session.call(work)
 
 
 @command()
@@ -134,7 +144,16 @@ def restore(
         raise typer.BadParameter(_NAME_RECORDS)
     if discard:
         what = f"all parked records of group {name}" if everything else f"records of group {name}"
-        confirm(yes, f"this settles {what} unhandled", f"Settle {what} unhandled?", "nothing was settled")
+        from holdfast.operations.counts import of_parked
+
+        all_parked = counting(session, lambda bus: of_parked(bus, name, replay))
+        confirm(
+            yes,
+            f"this settles {what} unhandled",
+            f"Settle {what} unhandled?",
+            "nothing was settled",
+            count=lambda: f"skips up to {counted(len(set(places)), 'record')}" if places else all_parked(),
+        )
 
     count = session.call(
         lambda bus: bus.restore_parked(

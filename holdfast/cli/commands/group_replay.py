@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.confirming import check_given, confirm
+from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import GroupTopics, Yes
-from holdfast.cli.framework.times import parse_position
+from holdfast.cli.framework.times import parse_group_position
 from holdfast.cli.output.results import Result
 
 if TYPE_CHECKING:
@@ -44,7 +44,9 @@ def start(
     begin: Annotated[
         str,
         typer.Option(
-            "--from", metavar="POSITION", help="Where the replay starts: earliest, a cut or a time."
+            "--from",
+            metavar="POSITION",
+            help="Where the replay starts: earliest, a group's position, a cut or a time.",
         ),
     ],
     end: Annotated[
@@ -82,8 +84,8 @@ def start(
     for topic in topics or ():
         check_given(topic, "--topic", "all topics of the group")
     check_given(where, "--where", "all records")
-    first = parse_position(begin, "--from")
-    last = None if end is None else parse_position(end, "--to")
+    first = parse_group_position(begin, "--from")
+    last = None if end is None else parse_group_position(end, "--to")
     limit = _parse_rate(rate)
 
     def work(bus: holdfast.Client) -> Awaitable[holdfast.ReplayInfo]:
@@ -148,8 +150,10 @@ def cancel(session: Session, name: Name, yes: Yes = False) -> Result:
 
     This command also deletes a finished replay.
     """
-    confirm(yes, f"this ends replay {name} permanently", f"Cancel replay {name}?", "nothing was cancelled")
+    from holdfast.operations.counts import of_replay_cancellation
 
+    what, count = f"replay {name}", counting(session, lambda bus: of_replay_cancellation(bus, name))
+    confirm(yes, f"this ends {what} permanently", f"Cancel {what}?", "nothing was cancelled", count=count)
     session.call(lambda bus: bus.cancel_replay(name, timeout=session.timeout))
     return Result({"cancelled": name}, f"cancelled replay {name}")
 

@@ -10,7 +10,7 @@ import typer
 from holdfast.cli.commands.publish import parse_header
 from holdfast.cli.framework.arguments import ValuesCommand, original_bytes
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.confirming import check_given, confirm
+from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import Topic, Yes
 from holdfast.cli.framework.times import parse_position
 from holdfast.cli.output.printing import note, shown_time, text_or_base64
@@ -168,7 +168,10 @@ def seek(
         offsets, where = dict.fromkeys(partitions, position), f"partition {', '.join(map(str, partitions))}"
     effect = f"route {name} will copy all matches from {to} on in {where}"
     effect += ", including those that it has copied before"
-    confirm(yes, effect, f"The {effect}. Move it?", "nothing was moved")
+    from holdfast.operations.counts import of_route_seek
+
+    count = counting(session, lambda bus: of_route_seek(bus, name, position, partitions or ()))
+    confirm(yes, effect, f"The {effect}. Move it?", "nothing was moved", count=count)
     route = session.call(lambda bus: bus.seek_route(name, offsets or position, timeout=session.timeout))
     Result(route, f"moved {name}; it has {route.lag:,} records to read").print()
     if route.errors and route.dead_letter:
@@ -181,8 +184,13 @@ def seek(
 @command(app, "delete")
 def delete(session: Session, name: Name, yes: Yes = False) -> Result:
     """Delete a route and its position. The copied records are kept."""
-    what = f"route {name} with its position"
-    confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted")
+    from holdfast.operations.counts import of_route_deletion
+
+    what, count = (
+        f"route {name} with its position",
+        counting(session, lambda bus: of_route_deletion(bus, name)),
+    )
+    confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted", count=count)
     session.call(lambda bus: bus.delete_route(name, timeout=session.timeout))
     return Result({"deleted": name}, f"deleted {name}")
 

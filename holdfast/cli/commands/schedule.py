@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
@@ -12,13 +13,14 @@ from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import Headers, Topic, Yes
 from holdfast.cli.framework.times import parse_duration
-from holdfast.cli.output.printing import attributes, shown_time
-from holdfast.cli.output.results import Result, Table
+from holdfast.cli.output.printing import attributes, note, shown_time
+from holdfast.cli.output.results import Note, Result, Table
+from holdfast.errors import PermissionDeniedError, UnknownScheduleError
 from holdfast.text.durations import human_duration
 from holdfast.text.plain_text import readable
 
 if TYPE_CHECKING:
-    from holdfast import ScheduleInfo
+    from holdfast import Client, ScheduleInfo
 
 app = typer.Typer(no_args_is_help=True, help="Publish a record at regular times.")
 
@@ -74,10 +76,18 @@ def set_schedule(
         "missed": missed,
     }
     content = original_bytes(value)
-    info = session.call(
-        lambda bus: bus.set_schedule(name, topic, content, timeout=session.timeout, **options)
-    )
-    return _result(info)
+
+    async def work(bus: Client) -> ScheduleInfo:
+        before = None
+        with suppress(UnknownScheduleError, PermissionDeniedError):
+            before = await bus.schedule(name, timeout=session.timeout)
+        info = await bus.set_schedule(name, topic, content, timeout=session.timeout, **options)
+        if before is not None and before.cron and info.cron and before.timezone != info.timezone:
+            advice = f"to keep it, repeat the command with --timezone {before.timezone}"
+            note(f"warning: the time zone has changed from {before.timezone} to {info.timezone}; {advice}")
+        return info
+
+    return _result(session.call(work))
 
 
 @command(app, "list")
@@ -135,7 +145,11 @@ def _result(info: ScheduleInfo) -> Result:
         state = f"is paused; resume it: holdfast schedule resume {info.name}"
     else:
         state = f"publishes to {info.topic}; its next tick is at {_facts(info)['next']}"
-    return Result(_json(info), f"schedule {info.name} {state}")
+    ticks = [shown_time(tick) for tick in info.next_ticks]
+    later = Note(f"the ticks after that: {', '.join(ticks[1:])}") if ticks[1:] else None
+    return Result(
+        _json(info) | ({"next_ticks": ticks} if ticks else {}), f"schedule {info.name} {state}", later
+    )
 
 
 def _facts(info: ScheduleInfo) -> dict[str, str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -10,7 +9,7 @@ import typer
 
 from holdfast.cli.framework.backlogs import describe_limits, limits_as_dicts
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.confirming import confirm
+from holdfast.cli.framework.confirming import confirm, counting
 from holdfast.cli.framework.options import Topic, Yes
 from holdfast.cli.framework.setting_options import parse_options, setting_options
 from holdfast.cli.output.printing import attributes, note
@@ -85,11 +84,11 @@ def update(
     if not changes:
         options = ", ".join(each.option for each in TOPIC_LIMITS)
         raise typer.BadParameter(f"nothing to change: give one of {options}.")
-    from holdfast.cli.actions.trimming import lost_by
+    from holdfast.operations.counts import of_topic_change
 
-    lost = "" if yes else session.call(lambda bus: lost_by(bus, name, changes, session.timeout))
-    if lost:
-        confirm(yes, f"this deletes {lost}", f"Delete {lost}?", "nothing was changed")
+    may_delete = any(changes.get(each.name) for each in TOPIC_LIMITS if each.loss)
+    if may_delete and (lost := counting(session, lambda bus: of_topic_change(bus, name, changes))()):
+        confirm(yes, f"this {lost}", f"Change topic {name}?", "nothing was changed", count=lambda: lost)
     return _result(session.call(lambda bus: _update(bus, name, changes, session.timeout)))
 
 
@@ -110,10 +109,16 @@ def compact(session: Session, name: Topic) -> Result:
 @command(app, "delete")
 def delete(session: Session, name: Topic, yes: Yes = False) -> Result:
     """Delete a topic, its records, and all groups' positions in it."""
-    if yes or sys.stdin.isatty():  # Skip the lookup if the confirmation below is bound to fail.
-        session.call(lambda bus: _note_affected_groups(bus, name, session.timeout))
+    from holdfast.operations.counts import of_topic_deletion
+
+    async def count(bus: Client) -> str:
+        await _note_affected_groups(bus, name, session.timeout)
+        return await of_topic_deletion(bus, name)
+
     what = f"{name} with all its records"
-    confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted")
+    confirm(
+        yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted", count=counting(session, count)
+    )
     session.call(lambda bus: bus.delete_topic(name, timeout=session.timeout))
     return Result({"deleted": name}, f"deleted {name}")
 

@@ -1,35 +1,68 @@
-"""Asks for confirmation before a command destroys something."""
+"""Holds the rule for all questions: a command that removes, skips or repeats records first says how many."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
 
 import typer
 
+from holdfast.cli.framework.command import Session
 from holdfast.cli.framework.options import ENDPOINTS, find_target
 from holdfast.cli.output.printing import note
 from holdfast.text.plain_text import plain
 
+if TYPE_CHECKING:
+    from holdfast import Client
 
-def confirm(yes: bool, what: str, question: str, otherwise: str, cluster: str = "") -> None:
-    """Return if ``yes`` is set, or if the user at the terminal agrees.
+
+def confirm(
+    yes: bool,
+    what: str,
+    question: str,
+    otherwise: str,
+    cluster: str = "",
+    *,
+    count: Callable[[], str] = str,
+    scripts_pass: bool = False,
+) -> None:
+    """Say the count, and return if ``yes`` is set, or if the user at the terminal agrees.
 
     Args:
         what: the command's effect, for the error if there is no terminal.
         otherwise: the note for a user who declines.
         cluster: names the cluster for the question. The default is the one that the command connects to.
+        count: returns a phrase such as "skips 23 records", or nothing. It is not called before a refusal.
+        scripts_pass: go on if there is no terminal. A question that an earlier release lacked needs this.
 
     Raises:
         typer.BadParameter: there is no terminal.
         typer.Exit: the user declined.
     """
-    if yes:
-        return
-    if not sys.stdin.isatty():
+    asks = not yes and sys.stdin.isatty()
+    if not (asks or yes or scripts_pass):
         raise typer.BadParameter(f"{what}, and there is no terminal for a confirmation; add --yes.")
+    numbers = count()
+    if not asks:
+        if numbers:
+            note(f"this {numbers}")
+        return
+    question = f"This {numbers.removesuffix('.')}. {question}" if numbers else question
     if not typer.confirm(plain(f"In {cluster or _connected_cluster()}: {question}"), err=True):
         note(otherwise)
         raise typer.Exit(1)
+
+
+def counting(session: Session, count: Callable[[Client], Awaitable[str]]) -> Callable[[], str]:
+    """Return the ``count`` for ``confirm``. If the brokers cannot count, it says so, and does not raise."""
+
+    def run() -> str:
+        from holdfast.operations.counts import try_count
+
+        return session.call(lambda bus: try_count(count(bus)))
+
+    return run
 
 
 def _connected_cluster() -> str:

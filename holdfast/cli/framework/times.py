@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Literal, TypeAlias
 import typer
 
 import holdfast
+from holdfast.common.group_position import GroupPosition, as_group_position
 from holdfast.errors import InvalidArgumentError
 from holdfast.text import durations, positions
 from holdfast.text.time_text import moment
@@ -46,6 +47,13 @@ def parse_position(text: str, option: str) -> Position:
         if kind == "time":
             return moment(number)
         return number if kind == "offset" else kind
+
+
+def parse_group_position(text: str, option: str) -> Position | GroupPosition:
+    """Parse a group's position, or what ``parse_position`` takes."""
+    with parsing(option):
+        position = as_group_position(text)
+    return position or parse_position(text, option)
 
 
 def parse_moment(text: str, option: str) -> int:

@@ -8,7 +8,7 @@ from itertools import chain, repeat
 from operator import attrgetter
 from typing import Any
 
-from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, RetryingRecord
+from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, GroupPosition, RetryingRecord
 from holdfast.cli.output import group_diagnosis
 from holdfast.cli.output.printing import attributes, shown_time
 from holdfast.cli.output.results import Note, Result, Table, Text
@@ -18,6 +18,7 @@ from holdfast.settings.units import Seconds
 from holdfast.text.durations import human_duration
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, preview, readable
+from holdfast.text.shell import command
 
 
 def as_dict(group: GroupInfo) -> dict[str, Any]:
@@ -65,13 +66,22 @@ def list_row(group: GroupInfo) -> list[object]:
     ]
 
 
-def group_result(group: GroupInfo, diagnosis: GroupDiagnosis | None = None) -> Result:
-    """Describe a group."""
-    more = {} if diagnosis is None else {"diagnosis": group_diagnosis.as_dict(diagnosis)}
-    return Result(as_dict(group) | more, _describe(group, diagnosis))
+def group_result(
+    group: GroupInfo,
+    diagnosis: GroupDiagnosis | None = None,
+    position: GroupPosition | None = None,
+    *,
+    former: GroupPosition | None = None,
+) -> Result:
+    """Describe a group. ``former`` is its position before the command."""
+    more: dict[str, Any] = {} if diagnosis is None else {"diagnosis": group_diagnosis.as_dict(diagnosis)}
+    more |= {key: str(at) for key, at in (("position", position), ("former_position", former)) if at}
+    return Result(as_dict(group) | more, _describe(group, diagnosis, position))
 
 
-def _describe(group: GroupInfo, diagnosis: GroupDiagnosis | None) -> Iterator[Text]:
+def _describe(
+    group: GroupInfo, diagnosis: GroupDiagnosis | None, position: GroupPosition | None
+) -> Iterator[Text]:
     yield f"{group.name}: {_summary(group)}"
     if diagnosis is not None:
         yield diagnosis.in_words(group.definition)
@@ -84,6 +94,8 @@ def _describe(group: GroupInfo, diagnosis: GroupDiagnosis | None) -> Iterator[Te
     for member in group.members if group.dropped_topics else ():
         if dropped := [name for name in member.topics if name in group.dropped_topics]:
             yield f"member {member.id} names {', '.join(dropped)}, which the group no longer reads"
+    if position is not None and position.topics:
+        yield f"to return to the present position: {command('group seek', group.name, to=position)}"
     if group.redeliveries:
         yield Table(
             ["DELIVERED AGAIN AFTER", "RECORDS", "LAST"],

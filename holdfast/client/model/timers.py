@@ -51,6 +51,7 @@ class ScheduleInfo:
         defined_by: the identity that set this definition.
         next_at: the next tick. While the schedule is ``paused``, it lies in the year 9999.
         last_at: the last tick that fired; None if none has.
+        next_ticks: the next five ticks, unless the schedule is paused. Only ``set_schedule`` fills it.
     """
 
     name: str
@@ -66,6 +67,7 @@ class ScheduleInfo:
     next_at: datetime
     last_at: datetime | None
     paused: bool = False
+    next_ticks: tuple[datetime, ...] = field(default=(), compare=False)
 
 
 def to_record(
@@ -119,6 +121,7 @@ def schedule_of(info: timers_pb2.ScheduleInfo) -> ScheduleInfo:
         next_at=from_us(info.next_at_us),
         last_at=from_us(info.last_at_us) if info.last_at_us else None,
         paused=info.paused,
+        next_ticks=tuple(map(from_us, info.next_ticks_us)),
     )
 
 

@@ -36,6 +36,6 @@ DONE = {
 }
 
 
-def finish(done: str, *path: object) -> Response:
+def finish(done: str, *path: object, **query: object) -> Response:
     """Send the browser to a page with a message, so that a reload does not repeat the action."""
-    return RedirectResponse(link(*path, done=done), 303)
+    return RedirectResponse(link(*path, done=done, **query), 303)

@@ -9,6 +9,7 @@ from typing import Annotated, Literal
 from fastapi import Depends, Request
 
 from holdfast import Cut
+from holdfast.common.group_position import GroupPosition, as_group_position
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.arguments import read_position
 from holdfast.text.durations import relative_us
@@ -55,6 +56,10 @@ class Fields(dict[str, str]):
         if isinstance(position, datetime) and relative_us(text):
             return position.replace(microsecond=0)
         return position
+
+    def group_position(self, name: str) -> Position | GroupPosition | None:
+        """Return a group's position, or what ``position`` takes."""
+        return as_group_position(self[name]) or self.position(name)
 
 
 def invalid(field: str, problem: str) -> InvalidArgumentError:

@@ -41,7 +41,7 @@ async def groups(request: Request, bus: Bus, form: Form) -> Response:
 
 
 @router.get("/{name}")
-async def group(request: Request, bus: Bus, name: str) -> Response:
+async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
     """Show a group's stuck keys, members, partitions and replays."""
     info = await bus.group(name)
     lags, may_manage, diagnosis, stuck, replays, retries = await asyncio.gather(
@@ -71,6 +71,7 @@ async def group(request: Request, bus: Bus, name: str) -> Response:
         max_stuck=_MAX_STUCK,
         replays=replays,
         may_manage=may_manage,
+        form=form,
     )
 
 

@@ -30,14 +30,14 @@ async def replay_form(request: Request, bus: Bus, group: str, form: Form) -> Res
 async def start_replay(request: Request, bus: Bus, group: str, form: Form) -> Response:
     """Start a replay. After a refusal the form keeps what was typed."""
     try:
-        start = form.position("from")
+        start = form.group_position("from")
         if start is None:
             raise invalid("from", "enter the position at which the replay should begin")
         await bus.start_replay(
             form.text("name"),
             group,
             start=start,
-            end=form.position("to"),
+            end=form.group_position("to"),
             where=form.text("where") or None,
             rate=form.whole("rate"),
         )

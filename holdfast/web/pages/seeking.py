@@ -5,13 +5,17 @@ from __future__ import annotations
 from fastapi import APIRouter, Request, Response
 
 from holdfast import Client, PartitionLag
-from holdfast.operations.seek_preview import Preview, preview_seek
+from holdfast.operations.former_position import before_seek
+from holdfast.operations.seek_preview import Position, Preview, preview_seek
 from holdfast.web.pages.actions import finish
-from holdfast.web.pages.forms import Fields, Form, Position, invalid
+from holdfast.web.pages.forms import Fields, Form, invalid
 from holdfast.web.pages.rendering import attempt, page
 from holdfast.web.visitors import Bus
 
 router = APIRouter(prefix="/groups/{name}/move")
+
+#: A redirect carries a former position only up to this length, because proxies limit the size of headers.
+_MAX_IN_ADDRESS = 1_000
 
 
 @router.get("")
@@ -19,7 +23,8 @@ async def show_effect(request: Request, bus: Bus, name: str, form: Form) -> Resp
     """Show the group's position and, once a target is given, the effect of the seek."""
     lags = await bus.lag(name, linearizable=True)
     preview = await attempt(_preview(bus, lags, form)) if form.text("to") else None
-    return page(request, "seek.html", name=name, lags=lags, form=form, preview=preview)
+    former = await before_seek(bus, name, topic=form["topic"], partition=form.text("partition"))
+    return page(request, "seek.html", name=name, lags=lags, form=form, preview=preview, former=former)
 
 
 @router.post("")
@@ -27,12 +32,15 @@ async def seek(bus: Bus, name: str, form: Form) -> Response:
     """Seek the group."""
     partition = form.whole("partition")
     partitions = () if partition is None else (partition,)
-    await bus.seek_group(name, form["topic"] or None, _target(form), partitions=partitions)
-    return finish("moved", "groups", name)
+    to, former = _target(form), str((await before_seek(bus, name)).position or "")
+    await bus.seek_group(name, form["topic"] or None, to, partitions=partitions)
+    if not 0 < len(former) <= _MAX_IN_ADDRESS:
+        return finish("moved", "groups", name)
+    return finish("moved", "groups", name, former=former, topic=form["topic"], partition=partition)
 
 
 def _target(form: Fields) -> Position:
-    to = form.position("to")
+    to = form.group_position("to")
     if to is None:
         raise invalid("to", "enter the position from which the group should continue")
     if not form["topic"] and (isinstance(to, int) or form.text("partition")):

@@ -30,6 +30,7 @@ from holdfast.v1 import log_pb2, records_pb2, timers_pb2
 
 #: The maximum size of a schedule's record. Each tick rewrites the row that holds it.
 MAX_SCHEDULED_BYTES = 64 << 10
+_SHOWN_TICKS = 5
 _PAGE_ROWS = 1_000
 #: A search by key examines at most this many records for one page.
 _SEARCHED_ROWS = 5_000
@@ -115,7 +116,7 @@ class TimerService(Service):
             with self._store.read() as reader:
                 old = read_schedule(reader, name)
             if old is not None and old.schedule == schedule:
-                return self._info(old)
+                return self._with_ticks(old)
             await self._policy.demand(needs)
         await check_record(self._node, topic, schedule.record, timeout)
         op = log_pb2.SetScheduleOp(schedule=schedule, topic_id=topic.id, defined_by=CALLER.get().identity)
@@ -126,7 +127,7 @@ class TimerService(Service):
             await self._policy.demand([Need("manage", "topic", old.schedule.topic)])
             op.old_topic_id = old.topic_id
         await self._node.submit(log_pb2.Op(set_schedule=op), timeout, event)
-        return self._info(self._find(name))
+        return self._with_ticks(self._find(name))
 
     @call("Schedules/GetSchedule", Free.SERVICE)
     async def get_schedule(
@@ -223,6 +224,12 @@ class TimerService(Service):
     def _find(self, name: str) -> log_pb2.ScheduleRow:
         with self._store.read() as reader:
             return find_schedule(reader, name)
+
+    def _with_ticks(self, row: log_pb2.ScheduleRow) -> timers_pb2.ScheduleInfo:
+        info = self._info(row)
+        if not info.paused:
+            info.next_ticks_us.extend(timetable.ticks_from(row.schedule, row.next_us, _SHOWN_TICKS))
+        return info
 
     def _info(self, row: log_pb2.ScheduleRow) -> timers_pb2.ScheduleInfo:
         info = timers_pb2.ScheduleInfo(

@@ -1,0 +1,270 @@
+"""Counts the records that a change would remove, skip or repeat, for questions and for plans.
+
+Each count is a phrase that continues the word "this", such as "deletes 500 records".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from datetime import timedelta
+from fnmatch import fnmatchcase
+from typing import Any
+
+from holdfast import Client, DeadLetterFilter, GroupDefinition, PartitionInfo, PartitionLag, TopicInfo
+from holdfast.errors import (
+    HoldfastError,
+    UnknownGroupError,
+    UnknownReplayError,
+    UnknownRouteError,
+    UnknownTopicError,
+)
+from holdfast.operations.seek_preview import Position, first_offset, preview_seek
+from holdfast.text.sizes import counted, human_bytes
+
+#: An exact count gives way to an upper bound after this time. Any count ends after twice this time.
+PATIENCE_SECONDS = 5.0
+#: A filter is tried on this many of the latest records, in each of at most ``_MAX_LISTED`` topics.
+_SAMPLE = 1_000
+#: A count covers at most this many topics or groups that cost a call each.
+_MAX_LISTED = 5
+#: Brokers can only list delayed records, with their values, so at most this many are counted.
+_MAX_DELAYED = 100
+
+
+async def try_count(count: Awaitable[str]) -> str:
+    """Return a count, or else say why there is none. A count never stops the change that it describes."""
+    try:
+        async with asyncio.timeout(2 * PATIENCE_SECONDS):
+            return await count
+    except (UnknownGroupError, UnknownReplayError, UnknownRouteError, UnknownTopicError):
+        return ""  # The change itself reports the unknown name.
+    except (HoldfastError, TimeoutError) as error:
+        return f"affects records that could not be counted: {str(error) or 'the count took too long'}"
+
+
+async def _exact_or(exact: Awaitable[str], bound: Callable[[], Awaitable[str]]) -> str:
+    """Return an exact count, or an upper bound if the exact one is slow or fails."""
+    with suppress(HoldfastError, TimeoutError):
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            return await exact
+    return await bound()
+
+
+def records_in(*topics: TopicInfo) -> int:
+    """Return how many records these topics hold."""
+    return sum(part.records for topic in topics for part in topic.partition_info)
+
+
+# -- topics ---------------------------------------------------------------------------
+
+
+async def of_topic_change(bus: Client, name: str, changes: Mapping[str, Any]) -> str:
+    """Count the records that a topic would lose by new limits. The text is empty if it would lose none.
+
+    Args:
+        changes: the new limits, by the names that ``Client.change_topic`` has for them.
+    """
+    topic = await bus.topic(name)
+    retention_ms, size = changes.get("retention_ms", 0), changes.get("retention_bytes", 0)
+    records, lost = records_in(topic), []
+
+    async def older() -> str:
+        age = timedelta(milliseconds=retention_ms)
+        count = sum([await _older_than(bus, name, part, age) for part in topic.partition_info])
+        return f"{counted(count, 'record')} that {'is' if count == 1 else 'are'} older" if count else ""
+
+    async def everything() -> str:
+        return f"up to {counted(records, 'record')}"
+
+    if records and retention_ms and (not topic.retention_ms or retention_ms < topic.retention_ms):
+        lost.append(await _exact_or(older(), everything))
+    if larger := [part for part in topic.partition_info if size and part.bytes > size]:
+        excess = human_bytes(sum(part.bytes - size for part in larger))
+        among = counted(sum(part.records for part in larger), "record")
+        lost.append(f"the oldest {excess} of {counted(len(larger), 'partition')} with {among}")
+    if records and changes.get("compact_after_ms") and not topic.compact_after_ms:
+        lost.append(f"all but the latest record of each key, among {counted(records, 'record')}")
+    return f"deletes {' and '.join(filter(None, lost))}" if any(lost) else ""
+
+
+async def _older_than(bus: Client, topic: str, part: PartitionInfo, age: timedelta) -> int:
+    """Count the records of a partition that were appended longer ago than an age, or give an upper bound."""
+    if part.start_offset == part.end_offset:
+        return 0
+    # Records that are gone already do not matter to a trim.
+    batches = bus.replay_batches(
+        topic, start=age, partitions=[part.partition], time_basis="append", on_missed=lambda _: None
+    )
+    return min(part.records, await first_offset(batches, part.end_offset) - part.start_offset)
+
+
+async def of_topic_deletion(bus: Client, name: str) -> str:
+    """Count a topic's records, and those that its first groups have not settled."""
+    phrase = f"deletes {counted(records_in(await bus.topic(name)), 'record')}"
+    with suppress(HoldfastError):  # The list needs a grant to consume.
+        if delayed := len(await bus.delayed(name, _MAX_DELAYED)):
+            phrase += f" and {'at least ' * (delayed == _MAX_DELAYED)}{counted(delayed, 'delayed record')}"
+    readers = [each.name for each in await bus.groups() if each.definition and each.definition.reads(name)]
+    for group in readers[:_MAX_LISTED]:
+        if waiting := sum(lag.records for lag in await bus.lag(group) if lag.topic == name):
+            phrase += f"; group {group} has not settled {waiting:,}"
+    return phrase
+
+
+async def of_erase(bus: Client, names: Sequence[str], keys: Sequence[bytes]) -> str:
+    """Count the records of some keys in the topics that match these names."""
+
+    async def exact() -> str:
+        found = await bus.erase(names, keys, dry_run=True)
+        return f"erases {counted(found.records, 'record')} and {counted(found.delayed, 'delayed record')}"
+
+    async def bound() -> str:
+        topics = [it for it in await bus.topics() if any(fnmatchcase(it.name, name) for name in names)]
+        return f"erases the records of these keys among {counted(records_in(*topics), 'record')}"
+
+    return await _exact_or(exact(), bound)
+
+
+async def of_redrive(bus: Client, topic: str, chosen: DeadLetterFilter, **options: Any) -> str:
+    """Count the dead letters that ``Client.redrive_dead_letters`` would publish with these options."""
+
+    async def exact() -> str:
+        found = await bus.redrive_dead_letters(topic, chosen, dry_run=True, **options)
+        refused = f"; {found.refused:,} more would be refused" if found.refused else ""
+        return f"redrives {counted(found.matched - found.refused, 'dead letter')}{refused}"
+
+    async def bound() -> str:
+        return f"redrives up to {counted(records_in(await bus.topic(topic)), 'dead letter')}"
+
+    return await _exact_or(exact(), bound)
+
+
+async def of_lost_archive(bus: Client) -> str:
+    """Count the archived records, which an archive without its files cannot serve."""
+    records = counted(sum(each.records for each in (await bus.archive_status()).topics), "archived record")
+    return f"leaves up to {records} unreadable until you repair or forget them"
+
+
+# -- groups ---------------------------------------------------------------------------
+
+
+async def of_group_deletion(bus: Client, name: str) -> str:
+    """Count what a group has left to do, and what a new group of its name would get again."""
+    lags = await bus.lag(name, linearizable=True)
+    starts = {
+        (topic.name, part.partition): part.start_offset
+        for topic in await bus.topics()
+        for part in topic.partition_info
+    }
+    settled = sum(max(lag.end - starts.get((lag.topic, lag.partition), 0) - lag.records, 0) for lag in lags)
+    again = counted(settled, "settled record")
+    return f"leaves {_unsettled(lags)}; a worker that creates the group again may repeat up to {again}"
+
+
+async def of_new_group(bus: Client, definition: GroupDefinition) -> str:
+    """Count the old records that a new group would get. The text is empty if there are none."""
+    topics = [topic for topic in await bus.topics() if definition.reads(topic.name)]
+    start: Any = definition.start or "earliest"
+    count = records_in(*topics) if start == "earliest" else await _records_from(bus, topics, start)
+    return f"gives the group {'up to ' * bool(definition.where)}{counted(count, 'old record')}" * bool(count)
+
+
+async def of_group_change(bus: Client, name: str, old: GroupDefinition, new: GroupDefinition) -> str:
+    """Count the effects of fewer topics or another filter. The text is empty if there are none."""
+    if all(getattr(old, each) == getattr(new, each) for each in ("topics", "patterns", "exclude", "where")):
+        return ""
+    lags, phrases = await bus.lag(name, linearizable=True), []
+    if any(lag.records for lag in lags if not new.reads(lag.topic)):
+        left = _unsettled([lag for lag in lags if not new.reads(lag.topic)])
+        phrases.append(f"leaves {left} in topics that the group no longer reads")
+    if changes_filter(old, new):
+        waiting = sum(lag.records for lag in lags if new.reads(lag.topic))
+        read = [each for each in await bus.topics() if new.reads(each.name)]
+        phrases.append(await of_filter(bus, read, str(new.where or ""), waiting))
+    return ", and ".join(phrases)
+
+
+def changes_filter(old: GroupDefinition, new: GroupDefinition) -> bool:
+    """Tell whether two definitions have different filters."""
+    return str(old.where or "").strip() != str(new.where or "").strip()
+
+
+async def of_filter(bus: Client, topics: Sequence[TopicInfo], where: str, waiting: int) -> str:
+    """Say how many waiting records a new filter concerns, and how it judges the latest records."""
+    concerned = f"{counted(waiting, 'waiting record')} and all later ones"
+    if not where:
+        return f"removes the filter for {concerned}; the records that it has skipped stay skipped"
+    phrase = f"applies the new filter to {concerned}"
+
+    async def sampled() -> str:
+        largest = sorted(filter(records_in, topics), key=records_in, reverse=True)[:_MAX_LISTED]
+        trials = [await bus.test_route(each.name, where=where, last=_SAMPLE) for each in largest]
+        skipped, matches = sum(it.others + it.errors for it in trials), sum(it.matches for it in trials)
+        tried = counted(skipped + matches, "record")
+        return f"{phrase}; it would skip {skipped:,} of the latest {tried}" if skipped + matches else phrase
+
+    return await _exact_or(sampled(), lambda: asyncio.sleep(0, phrase))
+
+
+async def of_joining(bus: Client, name: str) -> str:
+    """Count what a further member would take from a group's members. The text is empty if it has none."""
+    if not (members := (await bus.group(name)).members):
+        return ""
+    waiting = counted(sum(lag.records for lag in await bus.lag(name)), "waiting record")
+    return (
+        f"takes a share of {waiting} and of all later ones from {counted(len(members), 'member')} of group "
+        f"{name}, such as {members[0].name or members[0].id}"
+    )
+
+
+async def of_parked(bus: Client, name: str, replay: str | None) -> str:
+    """Count the parked records of a group, or of its named replay."""
+    if replay is None:
+        count = sum(lag.parked for lag in await bus.lag(name, linearizable=True))
+    else:
+        count = len(await bus.retries(name, parked=True, replay=replay))
+    return f"skips {counted(count, 'parked record')}"
+
+
+async def of_replay_cancellation(bus: Client, name: str) -> str:
+    """Count the records that a named replay has left."""
+    replay = await bus.replay_info(name)
+    return f"skips {replay.total - replay.done - replay.missed:,} of {counted(replay.total, 'record')}"
+
+
+def _unsettled(lags: Sequence[PartitionLag]) -> str:
+    parked = sum(lag.parked for lag in lags)
+    among = f" ({parked:,} parked)" if parked else ""
+    return counted(sum(lag.records for lag in lags), "unsettled record") + among
+
+
+# -- routes ---------------------------------------------------------------------------
+
+
+async def of_route_seek(bus: Client, name: str, to: Position, partitions: Sequence[int]) -> str:
+    """Count the records that a route would have to read after a seek, and those that it has now."""
+    route = await bus.route(name)
+    sources = [topic for topic in await bus.topics() if route.reads(topic.name)]
+    after = counted(await _records_from(bus, sources, to, partitions), "record")
+    where = " in these partitions" if partitions else ""
+    return f"gives the route up to {after} to read{where}; in all, it now has {route.lag:,}"
+
+
+async def of_route_deletion(bus: Client, name: str) -> str:
+    """Count the records that a route has not read."""
+    return f"skips {counted((await bus.route(name)).lag, 'record')} that the route has not read"
+
+
+async def _records_from(
+    bus: Client, topics: Sequence[TopicInfo], start: Position, partitions: Sequence[int] = ()
+) -> int:
+    """Count the offsets from a position on, as the repeats of a reader that has reached the end."""
+    at_end = [
+        PartitionLag("", topic.name, part.partition, 0, 0.0, None, part.end_offset, part.end_offset, 0, 0)
+        for topic in topics
+        for part in topic.partition_info
+        if not partitions or part.partition in partitions
+    ]
+    return (await preview_seek(bus, at_end, start, samples=False)).again

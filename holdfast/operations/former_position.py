@@ -1,0 +1,57 @@
+"""Reads a group's position before a change, and writes the command that returns to it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from holdfast import Client, GroupDefinition, GroupPosition
+from holdfast.errors import FailedPreconditionError
+from holdfast.settings.groups import GROUP_SETTINGS
+from holdfast.text.places import format_place
+from holdfast.text.shell import command
+
+
+class Former(NamedTuple):
+    """Holds a position, which brokers before release 0.9 do not give, and a line for the user."""
+
+    position: GroupPosition | None
+    advice: str
+
+
+async def before_seek(bus: Client, name: str, **chosen: object) -> Former:
+    """Return the way back from a seek. ``chosen`` are the options that name its topics and partitions."""
+    return await _read(bus, name, lambda at: f"to move back: {command('group seek', name, to=at, **chosen)}")
+
+
+async def before_filter_change(bus: Client, name: str) -> Former:
+    """Return the way to the records that a wrong filter will skip."""
+    words = "to get the records that a filter skips from now on, correct the filter and run"
+    return await _read(bus, name, lambda at: f"{words}: {command('group seek', name, to=at)}")
+
+
+async def before_deletion(bus: Client, name: str) -> Former:
+    """Return the command that creates a group again, with its definition and its position."""
+    definition = (await bus.group(name)).definition
+
+    def advice(at: GroupPosition) -> str:
+        own = definition or GroupDefinition(topics=list(at.topics))
+        options: dict[str, Any] = {
+            each.option.removeprefix("--"): each.format(value)
+            for each in GROUP_SETTINGS.values()
+            if (value := each.value_in(own)) != each.default
+        }
+        return f"to create it again: {command('group create', name, **options | {'start': at})}"
+
+    return await _read(bus, name, advice)
+
+
+async def _read(bus: Client, name: str, advice: Callable[[GroupPosition], str]) -> Former:
+    """Read the position now. Workers can only move on from it, so a return to it misses nothing."""
+    try:
+        position = await bus.group_position(name)
+    except FailedPreconditionError:
+        lags = await bus.lag(name, linearizable=True)
+        places = " ".join(format_place(lag.topic, lag.partition, lag.floor) for lag in lags)
+        return Former(None, f"the former offsets of group {name}: {places or 'none'}")
+    return Former(position, advice(position))
