@@ -123,6 +123,7 @@ class Client(
                 process=lambda: THIS_PROCESS if self._effects is REAL else Process(),
                 routes=self.routes,
                 lag=self.lag,
+                group_position=self.group_position,
                 level=lambda needed: level_of(self._connected, None, needed),
             )
         )

@@ -385,8 +385,12 @@ class TestBus(RouteCalls, SchemaCalls, EraseCalls, TimerCalls, NamedReplayCalls,
             await runners[0].link.wait_for_change()
 
         starter = replace(self._client._host.starter, join=self._join, make_runner=make_runner, pause=pause)
-        runner = starter.start(handler, f"member-{name.rpartition('-')[2]}", None, beside=worker)
-        self._running[name] = _Running(runners, asyncio.create_task(failure_of(runner)))
+
+        def start() -> Runner:
+            runners.clear()
+            return starter.start(handler, f"member-{name.rpartition('-')[2]}", None, beside=worker)
+
+        self._running[name] = _Running(runners, asyncio.create_task(failure_of(start(), start)))
 
     def _join(
         self,

@@ -652,7 +652,7 @@ class Notice(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("protocol", "member_id", "session", "definition", "heartbeat_ms", "kept", "note", "selects_copies")
+    __slots__ = ("protocol", "member_id", "session", "definition", "heartbeat_ms", "kept", "note", "selects_copies", "group_created_at_us")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
@@ -661,6 +661,7 @@ class Welcome(_message.Message):
     KEPT_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
     SELECTS_COPIES_FIELD_NUMBER: _ClassVar[int]
+    GROUP_CREATED_AT_US_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     member_id: str
     session: str
@@ -669,7 +670,8 @@ class Welcome(_message.Message):
     kept: _containers.RepeatedCompositeFieldContainer[Holding]
     note: str
     selects_copies: bool
-    def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ..., selects_copies: bool = ...) -> None: ...
+    group_created_at_us: int
+    def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ..., selects_copies: bool = ..., group_created_at_us: _Optional[int] = ...) -> None: ...
 
 class Assignment(_message.Message):
     __slots__ = ("generation", "partitions", "missing_topics", "heartbeat_ms", "compacted_topics", "max_lease_ms", "dropped_topics")

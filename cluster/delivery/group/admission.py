@@ -146,7 +146,7 @@ class MemberAdmission:
             missed = self._progress.warn_of_missed(reader)
         session.welcomed = session.assignment_due = True
         self._sending.spreading.note_free_slots(session)
-        session.send(welcome=messages.welcome(session, state.definition, kept))
+        session.send(welcome=messages.welcome(session, state.definition, kept, state.created_us))
         # Send this warning now, because no member was connected when the start offsets were chosen.
         if state.notice is not None and state.notice.reason == "START_REMOVED":
             session.send(notice=state.notice)

@@ -17,7 +17,9 @@ _NOTES = {
 }
 
 
-def welcome(session: Session, definition: Definition, kept: Iterable[bus_pb2.Holding]) -> bus_pb2.Welcome:
+def welcome(
+    session: Session, definition: Definition, kept: Iterable[bus_pb2.Holding], created_us: int
+) -> bus_pb2.Welcome:
     """Build the Welcome, the first message that a member gets."""
     return bus_pb2.Welcome(
         protocol=session.hello.protocol,
@@ -27,6 +29,7 @@ def welcome(session: Session, definition: Definition, kept: Iterable[bus_pb2.Hol
         heartbeat_ms=_heartbeat_ms(definition),
         kept=kept,
         selects_copies=True,
+        group_created_at_us=created_us,
         note=_NOTES[definition.semantics],
     )
 

@@ -20,6 +20,10 @@ class GroupView:
     by_transaction: bool = False
     is_ordered_by_key: bool = False
     selects_copies: bool = False
+    #: When the group was created. It is 0 until a broker has said so.
+    created_us: int = 0
+    #: The group of the last welcome is another one than that of the welcome before.
+    is_recreated: bool = False
     heartbeat_s: float = 1.0
     #: The group's limit on the age of a lease. With 0, there is no limit.
     max_lease_ms: int = 0

@@ -8,11 +8,12 @@ import math
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any
 
+from holdfast.client.handlers.group_notes import log_positions
 from holdfast.client.handlers.loop_watch import LoopWatch
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.shared_member import combine, replaces
@@ -35,14 +36,24 @@ _BLOCKED_SECONDS = 5.0
 _CLOSING_SECONDS = 60.0
 
 
-async def failure_of(runner: Runner) -> BaseException | None:
-    """Run a runner and return its error: raising a handler's SystemExit here would end the whole loop."""
-    try:
-        await runner.run()
-    except asyncio.CancelledError:
-        raise
-    except BaseException as error:  # noqa: BLE001  (raised by ``HandlerHost.run``)
-        return error
+async def failure_of(runner: Runner | None, start_again: Callable[[], Runner | None]) -> BaseException | None:
+    """Run a runner and return its error: raising a handler's SystemExit here would end the whole loop.
+
+    Args:
+        start_again: replaces a runner whose topics were deleted, unless the worker stops. The new member
+            waits for the topics, and holds no offsets that it could mistake for those of a new topic.
+    """
+    while runner is not None:
+        try:
+            await runner.run()
+            return None
+        except asyncio.CancelledError:
+            raise
+        except BaseException as error:  # noqa: BLE001  (raised by ``HandlerHost.run``)
+            if not runner.has_lost_topics:
+                return error
+        logger.warning("group %s: its topics were deleted", runner.handler.options.group)
+        runner = start_again()
     return None
 
 
@@ -181,15 +192,18 @@ class HandlerHost:
             await self._make_dead_letter_topics()
             if signals:
                 undo = catching(partial(self.interrupt, grace), self._loop)
+            if (read := self.starter.group_position) is not None:
+                await log_positions(read, [handler.options.group for handler in self.handlers])
             while not self._stopped:
                 self._restarts = False
                 members = combine(self.handlers)
                 ids = member_ids(member_id, [handler.options.group for handler in members])
-                self._runners = [
-                    self.starter.start(handler, each, static_grace, beside=self.handlers)
+                starts = [
+                    partial(self.starter.start, handler, each, static_grace, beside=self.handlers)
                     for handler, each in zip(members, ids, strict=True)
                 ]
-                await self._all(grace)
+                self._runners = [start() for start in starts]
+                await self._all(grace, starts)
         finally:
             self._runners = []
             undo.close()
@@ -261,8 +275,17 @@ class HandlerHost:
         for runner in self._runners:
             runner.abort()
 
-    async def _all(self, grace: float) -> None:
-        tasks = [asyncio.ensure_future(failure_of(runner)) for runner in self._runners]
+    async def _all(self, grace: float, starts: Sequence[Callable[[], Runner]]) -> None:
+        def start_again(number: int) -> Runner | None:
+            if self._stopped or self._restarts:
+                return None
+            self._runners[number] = starts[number]()
+            return self._runners[number]
+
+        tasks = [
+            asyncio.ensure_future(failure_of(runner, partial(start_again, number)))
+            for number, runner in enumerate(self._runners)
+        ]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             failures = [task.result() for task in done if not task.cancelled() and task.result()]

@@ -62,7 +62,13 @@ from holdfast.client.model.types import Record
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.opening import JOINED
 from holdfast.common.worker_states import WorkerState, WorkerStatus
-from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError, UnknownReplayError
+from holdfast.errors import (
+    HoldfastError,
+    InternalError,
+    InvalidArgumentError,
+    UnknownReplayError,
+    UnknownTopicError,
+)
 
 logger = logging.getLogger(__name__)
 
@@ -252,6 +258,12 @@ class Runner:
                 self._live._share_slots(None)
         if self._failure is not None:
             raise self._failure
+
+    @property
+    def has_lost_topics(self) -> bool:
+        """Tell whether the runner has failed only because the last topic of its group was deleted."""
+        errors = (self._failure, self._member.link.failure)
+        return self._member.definition is not None and all(isinstance(it, UnknownTopicError) for it in errors)
 
     def stop(self, grace: float = 30.0) -> None:
         """Stop beginning calls, and cancel those still running after ``grace`` seconds. ``run`` returns."""

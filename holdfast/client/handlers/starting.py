@@ -13,6 +13,7 @@ from weakref import WeakValueDictionary
 
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.event_log import EventLog
+from holdfast.client.handlers.group_notes import ReadPosition, pattern_warnings, recreation_warning
 from holdfast.client.handlers.group_setup import (
     GroupSetup,
     IsBlocked,
@@ -60,7 +61,7 @@ class Starter:
     """Makes the member and the runner of a handler.
 
     Attributes:
-        topic, create_topic, transaction, lag: the client's methods of these names.
+        topic, create_topic, transaction, lag, group_position: the client's methods of these names.
         join: makes a member of a handler's group.
         wall_us: reads the client's clock.
         links: see ``Spans``.
@@ -85,6 +86,7 @@ class Starter:
     lag: Callable[..., Awaitable[Sequence[Any]]] | None = None
     locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     level: Callable[[int], Awaitable[int]] | None = None
+    group_position: ReadPosition | None = None
 
     def start(
         self,
@@ -117,6 +119,8 @@ class Starter:
             join_once=partial(self._join_once, options.group),
         )
 
+        unchecked = [*options.definition(now_us).patterns]
+
         def on_event(event: SubscriptionEvent) -> None:
             if isinstance(event, Disconnected) and event.error.metadata.get("cause") == "fork":
                 return  # The member is back in a moment, so neither the log nor the probes report a fault.
@@ -125,6 +129,10 @@ class Starter:
                 for note in (*other_topics(handler, has, peers), *filter_warnings(handler, has)):
                     event_log.warn_once(note)
                 runner.in_background(self._warn_of_routes(has, event_log))
+                if unchecked:
+                    runner.in_background(self._warn_of_patterns(handler, unchecked, event_log))
+                if member.link.core.view.is_recreated:
+                    event_log.warn_once(recreation_warning(options.group))
                 if setup.creates_by_joining:
                     setup.creates_by_joining = False
                     runner.in_background(self._log_creation(options.group))
@@ -220,6 +228,17 @@ class Starter:
             for route in await routes_around(definition, self.routes):
                 if warning := definition.both_ends_in_words(route):
                     event_log.warn_once(warning)
+
+    async def _warn_of_patterns(
+        self, handler: Handler[Any, Any], unchecked: list[str], event_log: EventLog
+    ) -> None:
+        """Warn of the patterns that match no topic, and empty the list. After an error, the list stays."""
+        if self.lag is not None:
+            with suppress(HoldfastError):
+                read = {lag.topic for lag in await self.lag(handler.options.group, linearizable=True)}
+                for warning in pattern_warnings(handler.name, unchecked, read):
+                    event_log.warn_once(warning)
+                unchecked.clear()
 
     async def _free_slots(self, runner: Runner) -> None:
         """Let commits give up their slots, unless brokers would blame their records for a crash."""

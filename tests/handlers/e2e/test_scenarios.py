@@ -1,6 +1,7 @@
 """Runs the same programs with handlers on a TestBus and on a real broker."""
 
 import asyncio
+import re
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -100,6 +101,34 @@ async def test_a_handler_waits_for_a_missing_topic(site, caplog):
         await site.until(lambda: "waits for topic dead" in caplog.text)
         await site.bus.create_topic("dead")
         await site.until(lambda: seen == [1])
+
+
+async def test_a_deleted_topic_ends_no_handler(site, caplog):
+    billed, tried = [], []
+    await site.bus.create_topic("trial", partitions=1)
+    await site.bus.publish("trial", {"id": 1})
+    async with site.worker(collecting(billed), collecting(tried, "trial", "trying")):
+        await site.until(lambda: tried == [1])
+        await site.bus.delete_topic("trial")
+        await site.until(lambda: "waits for topic trial" in caplog.text)
+        await site.bus.publish("orders", {"id": 2})
+        await site.bus.create_topic("trial", partitions=1)
+        await site.bus.publish("trial", {"id": 3})
+        await site.until(lambda: billed == [2] and tried == [1, 3])
+    assert caplog.text.count("its topics were deleted") == 1
+
+
+async def test_the_position_that_a_starting_worker_logs_brings_its_backlog_back(caplog):
+    caplog.set_level("INFO", "holdfast")
+    async with embedded_broker() as address, holdfast.connect(address) as bus:
+        site, seen = OnBroker(bus, address), []
+        await bus.create_topic("orders", partitions=2)
+        await run_first_version(site)
+        await bus.publish_many("orders", [{"id": 2}, {"id": 3}])
+        async with site.worker(collecting(seen)):
+            await site.until(lambda: len(seen) == 2)
+            await bus.seek_group("billing", None, re.search(r"seek billing --to (\S+)", caplog.text)[1])
+            await site.until(lambda: sorted(seen) == [2, 2, 3, 3])
 
 
 @pytest.mark.parametrize("change", [{"ordering": "key"}, {"where": "json.id > 1"}])
