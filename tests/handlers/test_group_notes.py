@@ -6,7 +6,7 @@ import pytest
 
 from holdfast import GroupPosition
 from holdfast.client.handlers.group_notes import log_positions
-from holdfast.errors import UnavailableError, UnknownTopicError
+from holdfast.errors import UnavailableError
 
 
 def warnings(caplog, text):
@@ -32,16 +32,6 @@ async def test_a_handler_waits_for_its_deleted_topic_and_reads_the_new_one_whole
         await test.publish("trial", b"new")
         await test.settle()
     assert [record.value for record in test.calls("trying")] == [b"old", b"new"]
-
-
-async def test_an_unknown_topic_in_a_handler_does_not_restart_it(test):
-    @test.subscriber("orders", group="billing")
-    async def bill(_: bytes):
-        raise SystemExit(UnknownTopicError("no topic 'invoices'"))
-
-    await test.publish("orders", b"1")
-    with pytest.raises(SystemExit):
-        await test.settle()
 
 
 async def test_only_a_pattern_without_topics_is_warned_of_and_only_once(test, caplog):

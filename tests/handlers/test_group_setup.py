@@ -14,7 +14,7 @@ from holdfast.cli.commands.group import app
 from holdfast.client.handlers.group_changes import differences, updated
 from holdfast.client.handlers.group_setup import GroupSetup, other_topics
 from holdfast.client.model.groups import to_definition
-from holdfast.errors import GroupConflictError, PermissionDeniedError
+from holdfast.errors import GroupConflictError, PermissionDeniedError, UnknownGroupError
 from holdfast.testing import TestBus
 from holdfast.v1.methods import Groups
 
@@ -35,6 +35,13 @@ def without_manage(bus):
 async def recover(bus, refused):
     setup = GroupSetup(refused, lambda _: asyncio.sleep(0))
     return await setup.recover(without_manage(bus), GroupConflictError("it differs"))
+
+
+async def test_no_join_creates_a_group_that_should_start_at_a_position(bus):
+    refused = subscriber("a", group="new", start=await bus.group_position("g"))(lambda record: None)
+    setup = GroupSetup(refused, lambda _: asyncio.sleep(0))
+    with pytest.raises(PermissionDeniedError):
+        await setup.recover(without_manage(bus), UnknownGroupError("no group"))
 
 
 @pytest.fixture

@@ -262,8 +262,11 @@ class Runner:
     @property
     def has_lost_topics(self) -> bool:
         """Tell whether the runner has failed only because the last topic of its group was deleted."""
-        errors = (self._failure, self._member.link.failure)
-        return self._member.definition is not None and all(isinstance(it, UnknownTopicError) for it in errors)
+        return (
+            isinstance(self._failure, UnknownTopicError)
+            and isinstance(self._member.link.failure, UnknownTopicError)
+            and self._member.definition is not None
+        )
 
     def stop(self, grace: float = 30.0) -> None:
         """Stop beginning calls, and cancel those still running after ``grace`` seconds. ``run`` returns."""

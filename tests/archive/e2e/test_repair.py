@@ -213,7 +213,7 @@ async def test_a_mistyped_folder_does_not_hide_unknown_objects(site):
 @pytest.mark.slow
 async def test_previews_of_seeks_and_retention_work_at_a_gap(site):
     flip(site.file)
-    assert "cannot be read" in (await site.run("topic update t --retention 30d", 1)).stderr
+    assert "this deletes up to" in (await site.run("topic update t --retention 30d", 2)).stderr
     await site.bus.forget_archived(await site.bus.verify_archive())
     await site.bus.create_group("g", holdfast.GroupDefinition(topics=["t"], start="latest"))
     assert '"from":9,"to":0' in (await site.run("group seek g --to 1h --dry-run --json")).stdout

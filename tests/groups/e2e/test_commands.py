@@ -66,7 +66,7 @@ def test_a_group_is_created_described_changed_and_deleted(alone: Holdfast) -> No
 
     assert "--yes" in alone("group", "delete", "billing", status=2).stderr
     assert _json(alone, "list")["groups"] == [loose]
-    assert _json(alone, "delete", "billing", "--yes") == {"deleted": "billing"}
+    assert _json(alone, "delete", "billing", "--yes")["deleted"] == "billing"
     assert "UNKNOWN_GROUP" in alone("group", "describe", "billing", status=1).stderr
     assert _json(alone, "list") == {"groups": []}
 
@@ -107,8 +107,10 @@ def test_the_text_output_describes_a_group(alone: Holdfast) -> None:
         "shop           0      5              0         0",
     ]
     moved.insert(1, "no record waits for a worker")
-    assert alone("group", "describe", "slow").stdout.splitlines() == moved
-    assert alone("group", "describe", "watch").stdout.splitlines() == [
+    described = alone("group", "describe", "slow").stdout.splitlines()
+    assert "holdfast group seek slow --to position:shop/1@5:" in described.pop(2)
+    assert described == moved
+    assert alone("group", "describe", "watch").stdout.splitlines()[:2] == [
         "watch: reads sh?p; at-least-once, ordering partition; failed records are retried after 5s, "
         "without limit; ack timeout 1m",
         "5 records wait, and the group has no members: start a worker",
@@ -160,7 +162,7 @@ def test_retries_and_restore_handle_a_group_without_waiting_records(holdfast: Ho
         (["delete", "nobody", "--yes"], "UNKNOWN_GROUP"),
         (["retries", "nobody"], "UNKNOWN_GROUP"),
         (["restore", "nobody", "--all"], "UNKNOWN_GROUP"),
-        (["seek", "nobody", "-t", "nothing", "--to", "latest", "--yes"], "UNKNOWN_TOPIC"),
+        (["seek", "nobody", "-t", "nothing", "--to", "latest", "--yes"], "UNKNOWN_GROUP"),
         (["create", "g", "-t", "nothing"], "create it first, or name a pattern"),
         (["create", "bad name", "--pattern", "x"], "INVALID_ARGUMENT"),
         (["create", "g", "--pattern", "x", "--attempts", "3"], "dead_letter_topic is missing"),

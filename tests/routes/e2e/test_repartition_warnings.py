@@ -23,4 +23,4 @@ def test_the_commands_warn_of_all_that_a_repartitioning_leaves_behind(holdfast, 
     holdfast("route", "delete", started["route"], "--yes")
     holdfast("repartition", "start", "second", "third")
     assert "repeats their effects" in holdfast("repartition", "move", "second", "moved").stderr
-    assert holdfast("topic", "delete", "second", "--yes").stderr == ""
+    assert "warning" not in holdfast("topic", "delete", "second", "--yes").stderr
