@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from enum import Flag
+from enum import Enum, Flag
 from typing import Any
 
 import msgspec
@@ -11,7 +11,7 @@ from msgspec import inspect
 
 from holdfast.schemas import scalars
 from holdfast.schemas.documents import resolve
-from holdfast.schemas.payload_types import separate_members, without_alias
+from holdfast.schemas.payload_types import is_enum, separate_members, without_alias
 
 _TIME_FORMATS = {inspect.DateTimeType: "date-time", inspect.TimeType: "time"}
 
@@ -19,7 +19,7 @@ _TIME_FORMATS = {inspect.DateTimeType: "date-time", inspect.TimeType: "time"}
 def generate(kind: Any, *, legacy: bool) -> dict[str, Any]:
     """Return the schema of a type, or with ``legacy`` the one that release 0.5 began with."""
     members = separate_members(kind) or [without_alias(kind)]
-    schemas, definitions = msgspec.json.schema_components(members)
+    schemas, definitions = msgspec.json.schema_components(members, schema_hook=_enum_schema)
     document: dict[str, Any] = schemas[0] if len(schemas) == 1 else {"anyOf": list(schemas)}
     if definitions:
         document["$defs"] = definitions
@@ -30,6 +30,13 @@ def generate(kind: Any, *, legacy: bool) -> dict[str, Any]:
         elif type(info) in _TIME_FORMATS and schema.get("type") == "string":
             schema["format"] = _TIME_FORMATS[type(info)]
     return document
+
+
+def _enum_schema(kind: type) -> dict[str, Any]:
+    """Describe an enum that msgspec takes for a custom type; see ``is_enum``."""
+    if not (isinstance(kind, type) and issubclass(kind, Enum)):
+        raise NotImplementedError
+    return {"enum": sorted(each.value for each in kind)}
 
 
 def _correct(schema: dict[str, Any], info: Any) -> None:
@@ -58,6 +65,8 @@ def _correct(schema: dict[str, Any], info: Any) -> None:
 
 
 def _key_schema(key: inspect.Type, generated: dict[str, Any]) -> dict[str, Any]:
+    if is_enum(key) and not issubclass(key.cls, Flag):
+        return {"enum": [each.value for each in key.cls]}
     match key:
         case inspect.Metadata():
             return _key_schema(key.type, generated)
@@ -66,8 +75,6 @@ def _key_schema(key: inspect.Type, generated: dict[str, Any]) -> dict[str, Any]:
             return generated
         case inspect.IntType():
             return {"type": "integer"}
-        case inspect.EnumType() if not issubclass(key.cls, Flag):
-            return {"enum": [each.value for each in key.cls]}
         case inspect.LiteralType():
             return {"enum": list(key.values)}
     return {scalars.RULES: {"keys": type(key).__name__}}

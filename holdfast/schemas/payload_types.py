@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
+from enum import Enum
 from functools import reduce
 from operator import or_
 from types import UnionType
-from typing import Annotated, Any, NewType, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NewType, TypeGuard, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 from typing_extensions import is_typeddict
@@ -88,6 +89,8 @@ def custom_types(kind: Any) -> set[Any]:
     """Return the classes within a type that msgspec cannot decode."""
     found = set()
     for info in type_infos(msgspec.inspect.type_info(kind)):
+        if is_enum(info):
+            continue
         cls = getattr(info, "cls", object)
         if isinstance(info, msgspec.inspect.CustomType) or _is_pydantic_dataclass(info):
             found.add(cls)
@@ -96,6 +99,14 @@ def custom_types(kind: Any) -> set[Any]:
             # msgspec drops other libraries' annotations of a field, so they are read from the type hints.
             found.update(filter(is_pydantic, type_parts(hint)))
     return found
+
+
+def is_enum(info: Any) -> TypeGuard[msgspec.inspect.EnumType]:
+    """Tell whether msgspec's description is of an enum.
+
+    msgspec decodes an enum with a metaclass of its own, such as Django's choices, but calls it a custom type.
+    """
+    return isinstance(cls := getattr(info, "cls", None), type) and issubclass(cls, Enum)
 
 
 def _is_pydantic_dataclass(info: Any) -> bool:

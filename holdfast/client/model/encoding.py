@@ -20,6 +20,7 @@ import msgspec
 from holdfast.client.model.inputs import to_key
 from holdfast.client.model.round_trips import describe_loss
 from holdfast.client.model.types import Record
+from holdfast.common.django_types import is_lazy_text, is_model, is_text_choices
 from holdfast.errors import InvalidArgumentError
 from holdfast.schemas.payload_types import field_names, is_pydantic, needs_pydantic
 
@@ -71,6 +72,7 @@ def _is_one(values: object) -> bool:
         or not isinstance(values, Iterable)
         or hasattr(values, "_fields")
         or is_pydantic(type(values))
+        or is_lazy_text(type(values))
     )
 
 
@@ -107,8 +109,16 @@ def _encoder(kind: Any) -> Callable[[Any], bytes]:
     """
     if issubclass(kind, bytes | bytearray | memoryview):
         return bytes
-    if issubclass(kind, str) and not issubclass(kind, Enum):  # An Enum is sent as JSON, as handlers expect.
+    # An Enum is sent as JSON, as handlers expect.
+    if (issubclass(kind, str) and not issubclass(kind, Enum)) or is_lazy_text(kind):
         return partial(to_key, field="value")
+    if is_text_choices(kind):
+        logger.warning(
+            "a published member of %(name)s is stored as JSON, with quotes, but the same choice from the "
+            "database is text, and is stored without them. Publish str(choice) to get one form, and annotate "
+            "handlers with %(name)s, which reads both",
+            {"name": kind.__qualname__},
+        )
     if kind is NoneType:
         raise _refused("value is None: give b'' for an empty record, or b'null' for the null of JSON")
     if kind is Record:
@@ -204,6 +214,11 @@ def _convert(value: object) -> object:
     kind: Any = type(value)
     if is_pydantic(kind):
         return msgspec.Raw(_reading_back(kind)(value))
+    if is_lazy_text(kind):
+        return str(value)
+    if is_model(value):
+        name = value.__class__.__qualname__
+        raise _refused(f"an instance of the model {name} has no form in JSON: publish its pk")
     # NumPy and pandas have their own subclasses of the basic types.
     if isinstance(value, str):
         return str.__str__(value)

@@ -9,6 +9,7 @@ from numbers import Integral
 from typing import TypeAlias
 from uuid import UUID
 
+from holdfast.common.django_types import is_lazy_text, is_model
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.headers import REDRIVE, ROUTE
@@ -92,8 +93,11 @@ def to_key(key: object, field: str = "key") -> bytes:
         return str(key).encode()
     if isinstance(key, Integral) and not isinstance(key, bool):
         return b"%d" % int(key)
+    if is_lazy_text(type(key)):
+        return _utf8(str(key), field)
+    advice = "; give its pk" if is_model(key) else ""
     raise InvalidArgumentError(
-        f"{field} must be bytes, text, an integer or a UUID, not {type(key).__name__}",
+        f"{field} must be bytes, text, an integer or a UUID, not {type(key).__name__}{advice}",
         metadata={"field": field},
     )
 

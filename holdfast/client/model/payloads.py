@@ -19,6 +19,7 @@ import msgspec
 
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.payload_tags import lookalikes, shapes_of
+from holdfast.common.django_types import is_text_choices
 from holdfast.errors import InvalidArgumentError
 from holdfast.schemas.payload_types import (
     bare_type,
@@ -56,9 +57,18 @@ def decoder_for(kind: Any) -> Callable[[bytes], Any]:
     if bare in (str, str | None):
         return _as_text
     decode = _json_decoder(kind)
+    for each in get_args(bare) if allows_none(kind) else [bare]:
+        if is_text_choices(each):
+            decode = _with_plain_choices(decode, each)
     if allows_none(kind):
         return lambda value: decode(value) if value else None
     return decode
+
+
+def _with_plain_choices(decode: Decoder, choices: Any) -> Decoder:
+    """Accept a choice without quotes too, because Django loads it from the database as plain text."""
+    plain = {each.value.encode(): each for each in choices}
+    return lambda value: plain[text] if (text := bytes(value)) in plain else decode(value)
 
 
 def chosen_decoder(payload: Any, decode: Callable[[bytes], Any] | None) -> Decoder | None:

@@ -8,6 +8,8 @@ from typing import Any
 import pyarrow as pa
 from msgspec import inspect
 
+from holdfast.schemas.payload_types import is_enum
+
 #: The type of a field that is untyped, recursive or a union, and so holds JSON text. No other field has it.
 JSON_TEXT = pa.large_string()
 
@@ -53,7 +55,7 @@ def from_msgspec(node: inspect.Type, parents: tuple[int, ...] = ()) -> pa.DataTy
             return common_type([convert(member) for member in members])
         case inspect.LiteralType():
             return common_type([pa.scalar(constant).type for constant in node.values])
-        case inspect.EnumType():
+        case _ if is_enum(node):
             return common_type([pa.scalar(member.value).type for member in node.cls])
         case inspect.NamedTupleType():
             return pa.list_(common_type([convert(field.type) for field in node.fields]))
