@@ -100,8 +100,22 @@ def _log_handler(*, as_json: bool) -> logging.Handler:
 
 def configure_logging(level: str, *, as_json: bool) -> None:
     """Log to standard error, unless the program has configured logging."""
-    logging.basicConfig(level=level.upper(), handlers=[_log_handler(as_json=as_json)])
+    handler = _log_handler(as_json=as_json)
+    handler.addFilter(_is_unprinted)
+    logging.basicConfig(level=level.upper(), handlers=[handler])
     logging.captureWarnings(capture=True)
+
+
+def _is_unprinted(record: logging.LogRecord) -> bool:
+    """Tell whether no handler below the root logger has printed a record to standard output or error."""
+    source = logging.getLogger(record.name)
+    while source.parent is not None:
+        for handler in source.handlers:
+            prints = isinstance(handler, logging.StreamHandler) and handler.stream in (sys.stdout, sys.stderr)
+            if prints and record.levelno >= handler.level and handler.filter(record):
+                return False
+        source = source.parent
+    return True
 
 
 def run_reloading(function: str, arguments: list[str], grace: float) -> None:
