@@ -28,7 +28,9 @@ def import_object(reference: str) -> Any:
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
             raise ValueError(f"no module {name!r} is installed or in the current folder") from None
         traceback.print_exc()  # The fault is in the user's code, so the user needs the traceback.
-        raise ValueError(f"importing {name!r} failed: {error!r}") from error
+        needs_django = type(error).__name__ in ("AppRegistryNotReady", "ImproperlyConfigured")
+        advice = "; to load Django first, run `manage.py holdfast` with these arguments" * needs_django
+        raise ValueError(f"importing {name!r} failed: {error!r}{advice}") from error
     try:
         return attrgetter(attribute)(module)
     except AttributeError:

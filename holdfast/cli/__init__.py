@@ -18,17 +18,18 @@ import sys
 _YOUNG_OBJECTS = 50_000
 
 
-def main() -> None:
+def main(arguments: list[str] | None = None) -> None:
     """Entry point of the console script; exits 0, 1 (failed) or 2 (wrong usage)."""
+    arguments = sys.argv[1:] if arguments is None else arguments
     _open_streams()
     # `holdfast run` skips gRPC's settings, which would also affect the application's own clients.
-    if not re.match(r"(--context[ =]\S+ )*run( |$)", " ".join(sys.argv[1:])):
+    if not re.match(r"(--context[ =]\S+ )*run( |$)", " ".join(arguments)):
         _configure_grpc()
     # SIGTERM acts like Ctrl-C, so that a consumer leaves its group cleanly. A shell makes background jobs
     # ignore SIGINT, so its default handler is restored first.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    if sys.argv[1:2] == ["serve"]:
+    if arguments[:1] == ["serve"]:
         # Exit at once, because nothing is open yet. The broker sets its own handler before it opens data.
         signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     gc.set_threshold(_YOUNG_OBJECTS)
@@ -36,7 +37,7 @@ def main() -> None:
         from holdfast.cli.run import run
     except KeyboardInterrupt:
         sys.exit(128 + signal.SIGINT)
-    status = run(sys.argv[1:])
+    status = run(arguments)
     # Otherwise the interpreter spends a sixth of a short command's time collecting garbage at its exit.
     gc.freeze()
     sys.exit(status)

@@ -26,6 +26,8 @@ _NOT_GIVEN = ""
 CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
 #: The value of ``--endpoint``. A confirmation prompt uses it to name the cluster.
 ENDPOINTS: ContextVar[str] = ContextVar("endpoints", default=_NOT_GIVEN)
+#: The cluster of the Django project, under ``manage.py holdfast``. ``--context`` replaces it.
+PROJECT: ContextVar[Target | None] = ContextVar("project", default=None)
 
 
 class PartitionBy(StrEnum):
@@ -122,7 +124,7 @@ Timeout = Annotated[
 
 
 def find_target(endpoints: str) -> tuple[list[str], Target]:
-    """Return the addresses to call and the credentials, from options, the environment or a context.
+    """Return the addresses to call and the credentials, from options, a project, variables or a context.
 
     Raises:
         ConfigurationError: there is no such context.
@@ -132,7 +134,8 @@ def find_target(endpoints: str) -> tuple[list[str], Target]:
     from holdfast.contexts.target import Target
 
     given = Target(endpoints=None if endpoints == _NOT_GIVEN else endpoints)
-    target = find(given, CONTEXT.get(), os.environ)
+    project = None if CONTEXT.get() else PROJECT.get()
+    target = given.completed_by(project) if project else find(given, CONTEXT.get(), os.environ)
     found = target.endpoints or ""
     return split_endpoints(found if isinstance(found, str) else ",".join(found)), target
 

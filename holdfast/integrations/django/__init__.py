@@ -1,6 +1,6 @@
 """Gives a Django project its client ``bus``, events that commit with its rows, and a backend for tasks.
 
-As an installed app, it adds system checks and ``manage.py holdfast_worker``.
+As an installed app, it adds system checks, ``manage.py holdfast`` and ``manage.py holdfast_worker``.
 """
 
 from holdfast import SyncClient

@@ -1,0 +1,75 @@
+"""Defines ``manage.py holdfast``, which runs the command line inside a Django project."""
+
+from __future__ import annotations
+
+import os
+from argparse import REMAINDER, ArgumentParser
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import fields
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management.base import BaseCommand, CommandError
+
+from holdfast import HoldfastError
+from holdfast.cli import main
+from holdfast.cli.framework.options import PROJECT
+from holdfast.cli.run import run
+from holdfast.contexts.file import find
+from holdfast.contexts.target import Target
+from holdfast.integrations.django import project
+from holdfast.integrations.django.backend import backends, uses_setting
+
+
+class Command(BaseCommand):
+    help = "Run a command of holdfast with the project's address and credentials; see: holdfast --help"
+    # A fault elsewhere in the project must not keep an operator from the brokers.
+    requires_system_checks = ()
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        parser.add_argument("args", nargs=REMAINDER, metavar="COMMAND")
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        """Pass on all arguments, except the two options with which Django has found the project."""
+        parser = ArgumentParser(add_help=False, allow_abbrev=False)
+        parser.add_argument("--settings")
+        parser.add_argument("--pythonpath")
+        try:
+            with self._in_project():
+                main(parser.parse_known_args(argv[2:])[1])
+        except CommandError as error:
+            raise SystemExit(f"holdfast: {error}") from error
+
+    def handle(self, *args: str, **options: Any) -> None:
+        """Run a command for ``call_command``, whose caller keeps its process and its signal handlers."""
+        with self._in_project():
+            # Django's parser passes on a leading option only after "--".
+            if status := run(args[1:] if args[:1] == ("--",) else args):
+                raise CommandError(f"holdfast has ended with status {status}", returncode=status)
+
+    @contextmanager
+    def _in_project(self) -> Iterator[None]:
+        try:
+            address, options = _connection_settings()
+            given = {each.name: options.get(each.name) for each in fields(Target)} | {"endpoints": address}
+            target = find(Target(**given), options.get("context"), os.environ)
+        except (ImproperlyConfigured, HoldfastError) as error:
+            raise CommandError(str(error)) from error
+        if options.get("credentials") is not None:
+            self.stderr.write("warning: commands cannot use the option 'credentials'; give them a --context")
+        token = PROJECT.set(target)
+        try:
+            yield
+        finally:
+            PROJECT.reset(token)
+
+
+def _connection_settings() -> tuple[Any, Any]:
+    """Return the address and the client's options: those of ``HOLDFAST``, or else of the tasks' backend."""
+    if uses_setting():
+        project.project_client()  # This checks the setting.
+        return project.setting("ADDRESS"), project.setting("OPTIONS")
+    options = {each.alias: each.options for each in backends()}
+    chosen = options.get("default", next(iter(options.values()), {}))
+    return chosen.get("address"), chosen.get("client", {})
