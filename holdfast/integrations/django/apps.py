@@ -28,6 +28,7 @@ def check_settings(**_: object) -> list[checks.CheckMessage]:
             return []
         backends()  # A backend checks its options when it is made.
         project.project_client()
+        project.handler_module_names()
         if (path := project.setting("SETUP")) is not None and not Path(str(path)).is_file():
             raise ImproperlyConfigured(f"HOLDFAST['SETUP'] is {str(path)!r}, which is not a file")
         if project.has_tables() and not router.allow_migrate(alias := project.database_alias(), "holdfast"):

@@ -43,7 +43,7 @@ class Backend(BaseTaskBackend):
         self._on_commit = options.pop("on_commit", True)
         self.uses_outbox = options.pop("outbox", False)
         self.has_own_client = not project.has_tables() or bool(options.keys() & {"address", "client"})
-        self._queue_options = QueueOptions(**options)
+        self.queue_options = QueueOptions(**options)
         if self.uses_outbox and (self.has_own_client or not self._on_commit or not self.queues):
             raise ImproperlyConfigured(
                 f"TASKS[{alias!r}] has the option 'outbox', which needs some QUEUES and the app "
@@ -54,9 +54,9 @@ class Backend(BaseTaskBackend):
     def task_queues(self) -> TaskQueues:
         """Return the queues. Only this connects, so that a project can be imported without a broker."""
         key = repr(self.options)
-        bus = shared_client(self._queue_options) if self.has_own_client else project.project_client()
+        bus = shared_client(self.queue_options) if self.has_own_client else project.project_client()
         if key not in _queues or _queues[key].bus is not bus:
-            _queues[key] = TaskQueues(self._queue_options, bus)
+            _queues[key] = TaskQueues(self.queue_options, bus)
         return _queues[key]
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:

@@ -5,17 +5,14 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from importlib import import_module
 from typing import Any, ParamSpec, TypeVar
 
-from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
-from django.utils.module_loading import module_has_submodule
 
 from holdfast import Handler
 from holdfast.integrations.django.database import Outbox
 from holdfast.integrations.django.once import run_once
-from holdfast.integrations.django.project import project_client
+from holdfast.integrations.django.project import handler_modules, project_client
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -68,12 +65,11 @@ def subscriber(
 
 
 def import_handlers() -> None:
-    """Import the module ``handlers`` of each installed app, and add its handlers to the project's client."""
+    """Import the project's modules of handlers, and add their handlers to the project's client."""
     bus = project_client()
-    for app in apps.get_app_configs():
-        if module_has_submodule(app.module, "handlers"):
-            # Add the handlers that the client lacks. `isinstance` is avoided, as it evaluates lazy objects.
-            for value in list(vars(import_module(f"{app.name}.handlers")).values()):
-                for each in (*value.stacked_on, value) if issubclass(type(value), Handler) else ():
-                    if each not in bus.handlers:
-                        bus.include(each)
+    for module in handler_modules():
+        # Add the handlers that the client lacks. `isinstance` is avoided, as it evaluates lazy objects.
+        for value in list(vars(module).values()):
+            for each in (*value.stacked_on, value) if issubclass(type(value), Handler) else ():
+                if each not in bus.handlers:
+                    bus.include(each)

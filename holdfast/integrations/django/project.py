@@ -5,17 +5,27 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
+from importlib import import_module
+from types import ModuleType
 from typing import Any
 
+from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
+from django.utils.module_loading import module_has_submodule
 
 from holdfast import HoldfastError, connect
 from holdfast.integrations.django.client import ProjectClient
 
 TABLES_APP = "holdfast.integrations.django.tables"
-_DEFAULTS: dict[str, Any] = {"ADDRESS": None, "OPTIONS": {}, "DATABASE": DEFAULT_DB_ALIAS, "SETUP": None}
+_DEFAULTS: dict[str, Any] = {
+    "ADDRESS": None,
+    "OPTIONS": {},
+    "DATABASE": DEFAULT_DB_ALIAS,
+    "SETUP": None,
+    "HANDLERS": None,
+}
 
 
 def has_tables() -> bool:
@@ -41,6 +51,32 @@ def project_client() -> ProjectClient:
     except (HoldfastError, TypeError) as error:
         raise ImproperlyConfigured(f"HOLDFAST has a wrong ADDRESS or wrong OPTIONS: {error}") from error
     return ProjectClient(client, lazy=True)
+
+
+def handler_module_names() -> list[str]:
+    """Return the modules that ``HANDLERS`` lists, or else the module ``handlers`` of each installed app."""
+    names = setting("HANDLERS")
+    if names is None:
+        found = (app for app in apps.get_app_configs() if module_has_submodule(app.module, "handlers"))
+        return [f"{app.name}.handlers" for app in found]
+    if not isinstance(names, list | tuple) or not all(isinstance(name, str) for name in names):
+        raise ImproperlyConfigured(
+            f"HOLDFAST['HANDLERS'] must be a list of modules, such as ['shop.handlers'], and not {names!r}"
+        )
+    return list(names)
+
+
+def handler_modules() -> Iterator[ModuleType]:
+    """Import and yield the modules with the project's handlers."""
+    for name in handler_module_names():
+        try:
+            module = import_module(name)
+        except Exception as error:
+            error.add_note(
+                f"To leave {name} out, list only your modules of handlers in HOLDFAST['HANDLERS']."
+            )
+            raise
+        yield module
 
 
 def database_alias() -> str:

@@ -12,15 +12,17 @@ import pytest
 
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.postgres import MISSING, Postgres, find
+from tests.support.shell import environment
 from tests.support.waiting import eventually_sync
 from tests.tasks.e2e.conftest import running, waiting
 
 HERE = Path(__file__).parent
-CASES = (
-    *("-m", "pytest", "-q", "-c", "/dev/null", "--rootdir", ".", "--noconftest", "--ds", "ledger.settings"),
+PYTEST = (
+    *("-m", "pytest", "-q", "-c", "/dev/null", "--rootdir", ".", "--noconftest"),
     *("--disable-plugin-autoload", "-p", "django", "-p", "holdfast.testing.fixtures"),
-    *("-p", "no:cacheprovider", "-W", "error", "ledger/cases.py"),
+    *("-p", "no:cacheprovider", "-W", "error"),
 )
+CASES = (*PYTEST, "--ds", "ledger.settings", "ledger/cases.py", "ledger/habit_cases.py")
 
 
 @pytest.fixture(scope="module")
@@ -66,7 +68,8 @@ def python_with_django_6(tmp_path_factory):
     python, root = folder / "venv/bin/python", HERE.parents[2]
     # A build leaves files beside its sources, so it gets a copy.
     shutil.copytree(root, folder / "source", symlinks=True, ignore=shutil.ignore_patterns(".*", "tests"))
-    run(python, "-m", "pip", "install", f"{folder}/source[django,postgres]", "django>=6", "pytest-django")
+    packages = (f"{folder}/source[django,postgres]", "django>=6", "pytest-django", "django-tenants")
+    run(python, "-m", "pip", "install", *packages)
     return python
 
 
@@ -75,6 +78,27 @@ def python_with_django_6(tmp_path_factory):
 @pytest.mark.parametrize("database", ["postgresql", "sqlite"], indirect=True)
 def test_the_project_passes_its_own_tests_with_django_6(python_with_django_6, database):
     run(python_with_django_6, *CASES)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("database", ["postgresql"], indirect=True)
+def test_the_recipe_for_django_tenants_works(python_with_django_6, database):
+    run(python_with_django_6, *PYTEST, "--ds", "tenants.settings", "tenants/cases.py")
+
+
+@pytest.mark.slow
+def test_a_command_can_import_models_only_through_manage_py(bus, endpoint):
+    def check(*command):
+        arguments = [sys.executable, "-m", *command, "schema", "check", "checked", "ledger.handlers:Opened"]
+        variables = environment(endpoint)
+        return subprocess.run(arguments, cwd=HERE, env=variables, capture_output=True, text=True, check=False)
+
+    bus.create_topic("checked")
+    bus.publish_many("checked", [{"type": "opened"}, {"type": "lost"}])
+    assert "`manage.py holdfast`" in " ".join(check("holdfast.cli").stderr.split())
+    done = check("django", "holdfast", "--settings", "ledger.settings")
+    assert (done.returncode, done.stdout.splitlines()[:1]) == (1, ["records of checked: 2 checked, 1 failed"])
 
 
 @pytest.fixture

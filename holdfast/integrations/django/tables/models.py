@@ -1,5 +1,6 @@
 """Declares the tables, so that Django migrates them and empties them between tests."""
 
+from datetime import UTC, datetime
 from typing import Any
 
 from django.db import models
@@ -10,6 +11,14 @@ class MarkTime(models.Field):
 
     def db_type(self, connection: Any) -> str:
         return "integer" if connection.vendor == "sqlite" else "timestamptz"
+
+    def get_db_prep_value(self, value: Any, connection: Any, prepared: bool = False) -> Any:
+        """Convert a time that ``dumpdata`` has taken from the other kind of database."""
+        if value is None:
+            return None
+        if str(value).isdecimal():
+            return int(value) if connection.vendor == "sqlite" else datetime.fromtimestamp(int(value), UTC)
+        return int(datetime.fromisoformat(str(value)).timestamp()) if connection.vendor == "sqlite" else value
 
 
 class _Meta:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from argparse import ArgumentParser
 from contextlib import suppress
@@ -13,13 +14,15 @@ from django.db import Error
 
 from holdfast import HoldfastError, SyncClient
 from holdfast.integrations.django import project
-from holdfast.integrations.django.backend import Backend, uses_setting
+from holdfast.integrations.django.backend import Backend, backends, uses_setting
 from holdfast.integrations.django.database import Outbox
 from holdfast.integrations.django.events import import_handlers
 from holdfast.integrations.django.forks import detach_forked_children
 from holdfast.integrations.django.framework import task_backends
+from holdfast.integrations.django.pools import warn_of_pooler, warn_of_small_pools
 from holdfast.integrations.django.worker import task_handler
 from holdfast.integrations.running.command import configure_logging, run_reloading, run_worker
+from holdfast.integrations.task_queues import logger
 from holdfast.outbox import Relay
 from holdfast.text.durations import parse_seconds
 
@@ -55,6 +58,7 @@ class Command(BaseCommand):
         given = {name: options[name] for name in _RUN_OPTIONS if options[name] is not None}
 
         def load() -> SyncClient:
+            _warn_of_other_queues(backend, queues)
             detach_forked_children()
             bus = _project_worker() if runs_project else backend.task_queues.bus
             for queue in queues:
@@ -62,7 +66,9 @@ class Command(BaseCommand):
             if queues:
                 self.stdout.write(f"Running the tasks of: {', '.join(queues)}")
             if not bus.handlers:
-                self.stdout.write("No installed app has handlers in a module named `handlers`")
+                self.stdout.write("No handlers are in an app's module `handlers`, or in HOLDFAST['HANDLERS']")
+            has_relay = runs_project and project.has_tables()
+            warn_of_small_pools(bus.handlers, project.database_alias() if has_relay else None)
             return bus
 
         try:
@@ -97,11 +103,39 @@ def _queues(chosen: str | None, names: list[str] | None, *, runs_project: bool) 
     return backend, queues
 
 
+def _warn_of_other_queues(running: Any, queues: list[str]) -> None:
+    """Name the queues whose tasks this worker leaves to others, with the options that would run them."""
+
+    def place(backend: Backend) -> tuple[object, object]:
+        return backend.options.get("address"), backend.queue_options.prefix
+
+    for backend in backends():
+        # Backends with one address and one prefix share their queues.
+        covered = queues if running is not None and place(backend) == place(running) else []
+        left = sorted(set(backend.queues) - set(covered))
+        if left or not backend.queues:
+            others = "any other queue" if covered else "any queue"
+            logger.warning(
+                "this worker does not run %s of TASKS[%r]%s; a worker with `--backend %s %s` does",
+                f"the queues {left}" if left else others,
+                backend.alias,
+                "" if left else ", whose QUEUES is empty",
+                shlex.quote(backend.alias),
+                " ".join(f"--queue {shlex.quote(name)}" for name in left or ["NAME"]),
+            )
+
+
 def _project_worker() -> SyncClient:
     """Return the project's client, with the handlers of the installed apps and the relay."""
     import_handlers()
     bus = project.project_client()
     if project.has_tables():
         outbox = Outbox()
-        bus.relay = Relay(bus, outbox, outbox.connect)
+
+        def connect() -> Any:
+            connection = outbox.connect()
+            warn_of_pooler(connection)
+            return connection
+
+        bus.relay = Relay(bus, outbox, connect)
     return bus

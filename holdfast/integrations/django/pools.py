@@ -1,0 +1,69 @@
+"""Warns of pools of database connections that would hold up a worker."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import Error, connections
+
+from holdfast import Handler
+
+logger = logging.getLogger("holdfast.integrations")
+
+#: Two connections compare their sessions this many times.
+_ROUNDS = 3
+
+
+def warn_of_small_pools(handlers: Iterable[Handler[Any, Any]], relay_alias: str | None) -> None:
+    """Warn of each of Django's pools that has fewer connections than the worker has threads."""
+    # The handlers for the types of one topic share their threads, and the lowest concurrency applies.
+    shared: dict[object, list[int]] = {}
+    for options in (each.options for each in handlers):
+        shared.setdefault((options.group, frozenset(options.topics)), []).append(options.concurrency)
+    for connection in connections.all():
+        threads = sum(map(min, shared.values())) + (connection.alias == relay_alias)
+        # Django reports a wrong pool itself, at the first query.
+        with suppress(ImproperlyConfigured):
+            if (pool := getattr(connection, "pool", None)) and pool.max_size < threads:
+                logger.warning(
+                    "the worker has %d threads, but the pool of DATABASES[%r] has %d connections, so a slow "
+                    "handler can hold up the others: set the option 'pool' to {'max_size': %d} or more",
+                    threads,
+                    connection.alias,
+                    pool.max_size,
+                    threads,
+                )
+
+
+def warn_of_pooler(connection: Any) -> None:
+    """Warn if the relay's connection has no session of PostgreSQL to itself, which its lock needs."""
+    # The relay meets and reports a failing database itself.
+    with suppress(Error):
+        if connection.vendor == "postgresql" and _shares_sessions(connection):
+            logger.warning(
+                "the relay reaches DATABASES[%r] through a transaction pooler, such as PgBouncer, where its "
+                "lock and timeouts stay on shared connections. Events can then stall or change their order: "
+                "connect the worker to PostgreSQL directly, or use session pooling",
+                connection.alias,
+            )
+
+
+def _shares_sessions(connection: Any) -> bool:
+    """Tell whether this connection changes its session, or another connection gets the same session."""
+    first = _session(connection)
+    # Without a proxy, the process that has greeted the client also answers it.
+    if first == connection.connection.info.backend_pid:
+        return False
+    # A pooler gives out the session that was used last, or each in turn. It may also open new ones meanwhile.
+    with closing(connections.create_connection(connection.alias)) as other:
+        return any(_session(other) == first or _session(connection) != first for _ in range(_ROUNDS))
+
+
+def _session(connection: Any) -> int:
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT pg_backend_pid()")
+        return int(cursor.fetchone()[0])
