@@ -120,10 +120,12 @@ def test_each_upload_takes_effect_once_although_web_worker_and_leader_are_killed
         site.wait(lambda: all("Status: done" in site.web.get(page).text for page in pages))
 
         bus = stack.enter_context(holdfast.connect_sync(cluster.endpoints))
-        for group in ("count", "bill"):  # This repeats every record, as lost acknowledgements would.
+        for group in ("mysite.count", "mysite.bill"):  # This repeats every record, as lost acks would.
             bus.seek_group(group, None, "earliest")
             site.wait(lambda group=group: not any(lag.records for lag in bus.lag(group, linearizable=True)))
         site.wait(lambda: not db.execute("SELECT 1 FROM holdfast_outbox").fetchall())
+        check = site.start("manage.py", "holdfast", "apply", "bus.toml", "--check", "--strict")
+        assert check.wait(60) == 0, site.log.read_text()
         worker.terminate()
         assert worker.wait(60) == 0, site.log.read_text()
 
