@@ -214,7 +214,8 @@ signal.pause()
         await logged("imported", 2)
         [first] = children_of(process.pid)
         children = await eventually(lambda: children_of(first), lambda all: len(all) == 3)
-        [orphan] = [pid for pid in children if Path(f"/proc/{pid}/cmdline").read_text() == "sleep\0301\0"]
+        [orphan] = [pid for pid in children if Path(f"/proc/{pid}/comm").read_text() == "sleep\n"]
+        assert "301" in Path(f"/proc/{orphan}/cmdline").read_text()
         os.kill(int(orphan), signal.SIGKILL)
         await eventually(lambda: orphan not in children_of(first))
 
