@@ -18,9 +18,28 @@ import sys
 _YOUNG_OBJECTS = 50_000
 
 
-def main(arguments: list[str] | None = None) -> None:
-    """Entry point of the console script; exits 0, 1 (failed) or 2 (wrong usage)."""
+def main(arguments: list[str] | None = None, *, embedded: bool = False) -> None:
+    """Run the console script, and exit with 0, 1 (failed) or 2 (wrong usage).
+
+    Args:
+        embedded: the caller catches the exit and goes on, so its streams and signal handlers must stay.
+    """
     arguments = sys.argv[1:] if arguments is None else arguments
+    if not embedded:
+        _prepare_process(arguments)
+    try:
+        from holdfast.cli.run import run
+    except KeyboardInterrupt:
+        sys.exit(128 + signal.SIGINT)
+    status = run(arguments)
+    if not embedded:
+        # Otherwise the interpreter spends a sixth of a short command's time collecting garbage at its exit.
+        gc.freeze()
+    sys.exit(status)
+
+
+def _prepare_process(arguments: list[str]) -> None:
+    """Set up the streams, gRPC, the signal handlers and the garbage collector for one command."""
     _open_streams()
     # `holdfast run` skips gRPC's settings, which would also affect the application's own clients.
     if not re.match(r"(--context[ =]\S+ )*run( |$)", " ".join(arguments)):
@@ -33,14 +52,6 @@ def main(arguments: list[str] | None = None) -> None:
         # Exit at once, because nothing is open yet. The broker sets its own handler before it opens data.
         signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     gc.set_threshold(_YOUNG_OBJECTS)
-    try:
-        from holdfast.cli.run import run
-    except KeyboardInterrupt:
-        sys.exit(128 + signal.SIGINT)
-    status = run(arguments)
-    # Otherwise the interpreter spends a sixth of a short command's time collecting garbage at its exit.
-    gc.freeze()
-    sys.exit(status)
 
 
 def _configure_grpc() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -61,3 +62,5 @@ class Target:
 
 
 PLAIN = Target()
+#: Under ``manage.py holdfast``, commands use the Django project's cluster, unless they get ``--context``.
+PROJECT: ContextVar[Target | None] = ContextVar("project", default=None)

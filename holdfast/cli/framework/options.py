@@ -26,8 +26,6 @@ _NOT_GIVEN = ""
 CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
 #: The value of ``--endpoint``. A confirmation prompt uses it to name the cluster.
 ENDPOINTS: ContextVar[str] = ContextVar("endpoints", default=_NOT_GIVEN)
-#: The cluster of the Django project, under ``manage.py holdfast``. ``--context`` replaces it.
-PROJECT: ContextVar[Target | None] = ContextVar("project", default=None)
 
 
 class PartitionBy(StrEnum):
@@ -131,7 +129,7 @@ def find_target(endpoints: str) -> tuple[list[str], Target]:
         typer.BadParameter: an address is invalid.
     """
     from holdfast.contexts.file import find
-    from holdfast.contexts.target import Target
+    from holdfast.contexts.target import PROJECT, Target
 
     given = Target(endpoints=None if endpoints == _NOT_GIVEN else endpoints)
     project = None if CONTEXT.get() else PROJECT.get()

@@ -2,6 +2,7 @@
 
 import json
 import re
+import signal
 import sys
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -204,3 +205,9 @@ def test_a_command_gets_the_address_and_the_credentials_of_the_project(
     settings.INSTALLED_APPS = ["holdfast.integrations.django"]
     settings.TASKS = {"default": {"BACKEND": BACKEND, "OPTIONS": {"address": "127.0.0.1:4"}}}
     assert shown() == ("127.0.0.1:4", None)
+
+
+def test_call_command_leaves_the_signal_handlers_to_its_caller():
+    before = signal.getsignal(signal.SIGTERM)
+    call_command("holdfast", "context", "show")
+    assert signal.getsignal(signal.SIGTERM) is before

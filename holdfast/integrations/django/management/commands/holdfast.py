@@ -7,17 +7,15 @@ from argparse import REMAINDER, ArgumentParser
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import fields
+from importlib.metadata import distribution
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 
 from holdfast import HoldfastError
-from holdfast.cli import main
-from holdfast.cli.framework.options import PROJECT
-from holdfast.cli.run import run
 from holdfast.contexts.file import find
-from holdfast.contexts.target import Target
+from holdfast.contexts.target import PROJECT, Target
 from holdfast.integrations.django import project
 from holdfast.integrations.django.backend import backends, uses_setting
 
@@ -37,16 +35,23 @@ class Command(BaseCommand):
         parser.add_argument("--pythonpath")
         try:
             with self._in_project():
-                main(parser.parse_known_args(argv[2:])[1])
+                _console_script()(parser.parse_known_args(argv[2:])[1])
         except CommandError as error:
             raise SystemExit(f"holdfast: {error}") from error
 
     def handle(self, *args: str, **options: Any) -> None:
         """Run a command for ``call_command``, whose caller keeps its process and its signal handlers."""
-        with self._in_project():
-            # Django's parser passes on a leading option only after "--".
-            if status := run(args[1:] if args[:1] == ("--",) else args):
-                raise CommandError(f"holdfast has ended with status {status}", returncode=status)
+        try:
+            with self._in_project():
+                # Django's parser passes on a leading option only after "--".
+                _console_script()(list(args[1:] if args[:1] == ("--",) else args), embedded=True)
+        except SystemExit as end:
+            if not isinstance(end.code, int):
+                raise
+            if end.code:
+                raise CommandError(
+                    f"holdfast has ended with status {end.code}", returncode=end.code
+                ) from None
 
     @contextmanager
     def _in_project(self) -> Iterator[None]:
@@ -63,6 +68,12 @@ class Command(BaseCommand):
             yield
         finally:
             PROJECT.reset(token)
+
+
+def _console_script() -> Any:
+    """Return the function behind the installed command. It builds on the integrations, not they on it."""
+    [script] = distribution("holdfast").entry_points.select(group="console_scripts", name="holdfast")
+    return script.load()
 
 
 def _connection_settings() -> tuple[Any, Any]:
