@@ -24,7 +24,8 @@ def warn_of_small_pools(handlers: Iterable[Handler[Any, Any]], relay_alias: str 
     shared: dict[object, list[int]] = {}
     for options in (each.options for each in handlers):
         shared.setdefault((options.group, frozenset(options.topics)), []).append(options.concurrency)
-    for connection in connections.all():
+    # Oracle's backend has a pool too, but with other attributes, and asking for that pool would connect.
+    for connection in (each for each in connections.all() if each.vendor == "postgresql"):
         threads = sum(map(min, shared.values())) + (connection.alias == relay_alias)
         # Django reports a wrong pool itself, at the first query.
         with suppress(ImproperlyConfigured):

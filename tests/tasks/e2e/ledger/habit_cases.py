@@ -157,10 +157,13 @@ def test_the_worker_names_the_queues_that_it_leaves_out_and_its_advice_runs_them
 @pytest.mark.parametrize("spare", [0, -1])
 def test_the_worker_warns_if_its_threads_outnumber_the_pool(caplog, spare):
     threads = 4  # The groups book, note and account have one each, and so has the relay.
-    pooled = SimpleNamespace(alias="default", pool=SimpleNamespace(max_size=threads + spare))
+    pooled = SimpleNamespace(
+        alias="default", vendor="postgresql", pool=SimpleNamespace(max_size=threads + spare)
+    )
+    oracle = SimpleNamespace(alias="legacy", vendor="oracle", pool=SimpleNamespace(max=1))
     handlers = [each for each in bus.handlers if each.options.group in ("book", "note", "account")]
     with (
-        patch.object(pools, "connections", SimpleNamespace(all=lambda: [pooled])),
+        patch.object(pools, "connections", SimpleNamespace(all=lambda: [oracle, pooled])),
         patch.object(type(bus), "handlers", handlers),
     ):
         start_worker()
