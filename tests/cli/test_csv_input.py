@@ -176,3 +176,21 @@ def test_a_column_name_that_looks_like_data_gets_a_warning(
     assert capsys.readouterr().err == ""
     assert read(f"Ada;{cell}\n", ";") == [["Ada", cell]]
     assert f"line 1: the column name {cell!r} looks like data" in " ".join(capsys.readouterr().err.split())
+
+
+@pytest.mark.parametrize(
+    ("header", "warns"),
+    [
+        ("country,2023,2024", False),
+        ("2025,2024,2023", False),
+        ("Ada,2023", True),
+        ("Ada,1990,2024", True),
+        ("17,18", True),
+        ("2023,2024,3.50", True),
+    ],
+)
+def test_consecutive_years_are_column_names(
+    header: str, warns: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    read(header + "\n")
+    assert ("looks like data" in " ".join(capsys.readouterr().err.split())) == warns

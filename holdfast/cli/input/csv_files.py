@@ -26,6 +26,7 @@ _SEPARATOR_LINE = re.compile(r'"?sep=(.)"?\s*', re.IGNORECASE | re.DOTALL)
 _NAMES = {"tab": "\t", "\\t": "\t", "comma": ",", "semicolon": ";", "space": " "}
 #: Matches digits without any letter, as in an amount or a date, an email address, and a UUID.
 _DATA = re.compile(r"\W*\d[\W\d]*|[\w.+-]+@[\w-]+\.[\w.-]+|[\da-fA-F]{8}(-[\da-fA-F]{4}){4}[\da-fA-F]{8}")
+_YEAR = re.compile(r"(19|20)\d\d")
 _PLAIN_QUOTES = "if quotes are ordinary characters in this file: --no-quoting"
 
 
@@ -106,7 +107,7 @@ def read_table(lines: Iterator[bytes], name: str, layout: Layout, *, live: bool 
     _warn_of_joined_lines(columns, where, reader.dialect)
     while columns and not columns[-1]:
         columns.pop()  # Some programs end every line with separators.
-    if data := next(filter(_looks_like_data, columns), None):
+    if data := next(filter(_looks_like_data, _without_series_of_years(columns)), None):
         note(
             f"warning: {where}: the column name {data!r:.60} looks like data, but this line is not "
             "published; if the file has no header, add a first line with the column names"
@@ -180,6 +181,17 @@ def _first_rows(
         return list(itertools.islice(rows, count))
     except csv.Error:
         return []
+
+
+def _without_series_of_years(columns: list[str]) -> list[str]:
+    """Leave out each year that is next to the year before or after it, because such years name columns."""
+    series = {
+        year
+        for pair in itertools.pairwise(columns)
+        if all(map(_YEAR.fullmatch, pair)) and abs(int(pair[0]) - int(pair[1])) == 1
+        for year in pair
+    }
+    return [column for column in columns if column not in series]
 
 
 def _looks_like_data(column: str) -> bool:
