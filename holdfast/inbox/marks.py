@@ -28,6 +28,7 @@ from holdfast.client.handlers.inbox_watch import Sighting, sighting_of
 from holdfast.client.model.handler_errors import RejectRecord
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
+from holdfast.common.log_limit import LogLimit
 from holdfast.common.redrives import origin
 from holdfast.common.repartitioning import original_of
 from holdfast.database.errors import sqlstate_of
@@ -89,6 +90,7 @@ class Marks:
         self._now = now
         self._skips, self._warn_at = 0, _MANY_SKIPS
         self._logged: dict[tuple[str, int], str] = {}
+        self._redrive_warnings = LogLimit()
 
     def mark(self, record: Record) -> dict[str, Any]:
         """Return the record's mark: its position or, for a redriven record, the original's position."""
@@ -118,6 +120,8 @@ class Marks:
             raise self._expired(record, horizon + 1)
         if marked and (original := self.mark(record)) != own:
             marked = yield from _inserting(sql.mark_origin, sql.mark_origin_limited, original, sighting)
+            if not marked and not record.replay:
+                self._warn_of_skipped_redrive(record)
         marked = marked and (known is None or known < 0)
         if marked:
             self._skips, self._warn_at = 0, _MANY_SKIPS
@@ -154,6 +158,15 @@ class Marks:
             place = format_place(record.topic, record.partition, record.offset)
             logger.warning("inbox %r refuses %s: %s", self.consumer, place, error)
         return error
+
+    def _warn_of_skipped_redrive(self, record: Record) -> None:
+        if self._redrive_warnings.allows(self._now()):
+            text = (
+                "inbox %r skips the redrive of %s, because a call has already committed its work on that "
+                "record. If that call used reject(), raise RejectRecord there instead, which rolls back. To "
+                "handle this record again, publish it as a new record (said up to ten times a minute)"
+            )
+            logger.warning(text, self.consumer, format_place(*_origin(record)[:3]))
 
     def _count_skip(self, record: Record) -> None:
         self._skips += 1

@@ -13,7 +13,7 @@ from django.db.migrations.recorder import MigrationRecorder
 from django.test import TestCase
 from django.utils import timezone
 
-from holdfast import Context
+from holdfast import Context, RejectRecord
 from holdfast.cli.run import command_tree
 from holdfast.errors import FailedPreconditionError, RecordTooLargeError
 from holdfast.inbox import PostgresInbox, SqliteInbox
@@ -111,6 +111,22 @@ def test_a_call_rolls_back_if_its_first_outcome_brings_the_record_again(django_b
             getattr(context.record, name)(*[1] * (name == "park"))
 
     assert run_job(django_bus, step) == [row]
+
+
+@pytest.mark.parametrize(("raises", "row"), [(True, "last call"), (False, "first call")])
+def test_the_redrive_of_a_rejected_record_runs_or_is_skipped_with_a_warning(django_bus, caplog, raises, row):
+    def step(context):
+        if raises:
+            raise RejectRecord("no such account")
+        context.record.reject("no such account")
+
+    run_job(django_bus, step)
+    bus.redrive_dead_letters("dead")
+    django_bus.settle()
+    assert entries() == [row]
+    assert len(re.findall(r"skips the redrive of jobs\[\d\]@0.*raise RejectRecord", caplog.text)) == (
+        not raises
+    )
 
 
 @pytest.mark.parametrize("flag", ["given_up", "lost"])
