@@ -12,6 +12,7 @@ with needs_extra("celery"):
 
 from holdfast.integrations.celery.channel import NO_RPC_RESULTS
 from holdfast.integrations.celery.transport import Transport
+from holdfast.integrations.task_queues import logger
 
 __all__ = ["Transport"]
 
@@ -27,13 +28,22 @@ def _prepare_worker(sender: Any, **_: Any) -> None:
         kinds = [connection.transport_cls, *(url.partition(":")[0] for url in connection.alt)]
     if "holdfast" not in kinds:
         return
-    if "eventlet" in str(sender.pool_cls):
-        raise SystemExit("Holdfast does not support the pool eventlet: use --pool gevent or --pool threads")
-    if str(sender.app.backend_cls or sender.app.conf.result_backend).partition(":")[0] == "rpc":
-        raise SystemExit(NO_RPC_RESULTS)
+    if problem := _unsupported_setting(sender):
+        if kinds[0] == "holdfast":
+            raise SystemExit(problem)
+        logger.warning("this worker cannot fail over to Holdfast. %s", problem)
     # Celery's Mingle step tells a new worker which tasks are revoked, but only on transports in this set.
     Mingle.compatible_transports.add(Transport.driver_type)
     sender.app.steps["consumer"].add(WorkerStep)
+
+
+def _unsupported_setting(worker: Any) -> str:
+    """Return why a worker cannot use Holdfast, or empty text."""
+    if "eventlet" in str(worker.pool_cls):
+        return "Holdfast does not support the pool eventlet: use --pool gevent or --pool threads"
+    if str(worker.app.backend_cls or worker.app.conf.result_backend).partition(":")[0] == "rpc":
+        return NO_RPC_RESULTS
+    return ""
 
 
 TRANSPORT_ALIASES["holdfast"] = f"{__name__}:Transport"

@@ -285,6 +285,14 @@ def test_a_worker_with_several_urls_gets_the_step_that_fails_dead_tasks(url, is_
         assert [step.__name__ for step in app.steps["consumer"]] == ["WorkerStep"] * is_ours
 
 
+def test_a_worker_that_only_fails_over_to_holdfast_starts_with_rpc_results(caplog):
+    with Celery(
+        broker=["memory://", "holdfast://127.0.0.1:1"], backend="rpc://", set_as_current=False
+    ) as app:
+        worker_init.send(type("Worker", (), {"app": app, "pool_cls": "prefork"}))
+    assert "cannot fail over to Holdfast" in caplog.text
+
+
 def test_rpc_results_and_eventlet_are_refused(app):
     with pytest.raises(SystemExit, match="eventlet"):
         worker_init.send(type("Worker", (), {"app": app, "pool_cls": "eventlet"}))
