@@ -52,7 +52,8 @@ app = typer.Typer(
     "A DURATION is a number with ms, s, m, h or d. A TIME is a date such as "
     "2026-07-04T12:00:00Z, or is relative: -15m, +15m or now. Without a sign, 15m means 15 "
     "minutes ago, except for --at and --expires. A POSITION is earliest, latest, a TIME, an "
-    "offset, or the output of `holdfast cut`.",
+    "offset, or the output of `holdfast cut`. A group also takes the position that `holdfast group "
+    "describe` prints.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from holdfast.errors import InvalidArgumentError
@@ -77,3 +77,26 @@ def offsets_in(position: GroupPosition, topic: str, topic_id: int) -> tuple[int,
     """
     known_id, offsets = position.topics.get(topic, (None, ()))
     return offsets if known_id == topic_id else None
+
+
+def check_topics(position: GroupPosition, chosen: Collection[str], deleted: Collection[str]) -> None:
+    """Refuse the position of another group, which would move a group to its first records.
+
+    Args:
+        chosen: the topics in which the position is to be used.
+        deleted: the position's topics that no longer exist.
+
+    Raises:
+        InvalidArgumentError: the position names existing topics, but none of the chosen ones.
+    """
+    if len(deleted) < len(position.topics) and position.topics.keys().isdisjoint(chosen):
+        raise InvalidArgumentError(
+            f"the position has offsets only in other topics: {list_topics(list(position.topics))}. "
+            "Was it copied from another group?",
+            metadata={"field": "position"},
+        )
+
+
+def list_topics(names: Sequence[str]) -> str:
+    """Name the first few topics for a message, and count the others."""
+    return ", ".join(names[:5]) + (f" and {len(names) - 5:,} more" if len(names) > 5 else "")

@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import Literal
 
 from holdfast import Batch, Client, Cut, GroupPosition, PartitionLag, Record
-from holdfast.common.group_position import offsets_in
+from holdfast.common.group_position import check_topics, offsets_in
 from holdfast.common.time_window import missed_in_words
 from holdfast.errors import HoldfastError, InvalidArgumentError, StorageError
 from holdfast.text.sizes import counted
@@ -99,11 +99,13 @@ async def preview_seek(
         samples: also read the first records that would come again.
 
     Raises:
-        InvalidArgumentError: a partition does not have the offset.
+        InvalidArgumentError: a partition does not have the offset, or the position is another group's.
     """
     # A seek to the end is counted without a grant on the topics.
     names = dict.fromkeys(lag.topic for lag in chosen if to != "latest")
     topics = {name: await bus.topic(name) for name in names}
+    if isinstance(to, GroupPosition) and to.topics.keys().isdisjoint(names):
+        check_topics(to, names, to.topics.keys() - {topic.name for topic in await bus.topics()})
     present = await bus.group_position(chosen[0].group) if chosen and isinstance(to, GroupPosition) else None
     turn = asyncio.Semaphore(_AT_ONCE)
     missed: list[int] = []

@@ -53,6 +53,23 @@ def test_a_seek_is_undone_and_the_preview_counts_what_comes_again(commands, bus)
     assert floors(bus) == [3, 5]
 
 
+def test_the_preview_refuses_the_position_of_another_group_as_the_seek_does(commands, bus):
+    bus.create_group("h", GroupDefinition(topics="dead"))
+    seek = f"group seek g --to {bus.group_position('h')}"
+    assert "only in other topics: dead" in commands(f"{seek} --dry-run", status=1).err
+    assert "repeats up to" not in commands(f"{seek} --yes", status=1).err
+    assert floors(bus) == [3, 5]
+
+
+def test_the_preview_takes_a_position_whose_topics_are_deleted_as_the_seek_does(commands, bus):
+    bus.create_topic("gone")
+    bus.create_group("h", GroupDefinition(topics="gone"))
+    seek = f"group seek g --to {bus.group_position('h')}"
+    bus.delete_topic("gone")
+    assert "repeats up to 8 settled records" in commands(f"{seek} --yes").err
+    assert floors(bus) == [0, 0]
+
+
 def test_the_way_back_moves_only_what_the_seek_has_moved(commands, bus):
     back = printed_command(commands("group seek g --topic a --to latest --yes").err)
     bus.seek_group("g", "b", 7)

@@ -13,7 +13,7 @@ from holdfast.cluster.delivery.log.windows import invalid, out_of_range
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_positions import reading_rules
 from holdfast.cluster.state.group_view import definition_of, unknown_group
-from holdfast.common.group_position import GroupPosition, offsets_in
+from holdfast.common.group_position import GroupPosition, check_topics, list_topics, offsets_in
 from holdfast.errors import InvalidArgumentError
 from holdfast.storage import archive, groups, partitions, topics
 from holdfast.storage.port import Reader
@@ -87,8 +87,7 @@ def resolve(
     reached = [(topic_id, *each) for topic_id, at in known.items() for each in enumerate(at or ())]
     _check_history(reader, position, reached, lookups)
     deleted = [name for name in position.topics if topics.find(reader, name) is None]
-    if len(deleted) < len(position.topics) and not any(topic.name in position.topics for topic in chosen):
-        raise invalid("position", f"the position is one in other topics: {_listed(list(position.topics))}")
+    check_topics(position, [topic.name for topic in chosen], deleted)
     offsets, removed = {}, 0
     for topic in chosen:
         wanted = known[topic.id]
@@ -108,9 +107,11 @@ def resolve(
         offsets[topic.id] = kept
     new = [topic.name for topic in chosen if known[topic.id] is None]
     deleted += [name for name in new if name in position.topics]
-    warnings = [f"deleted since the position was taken: {_listed(deleted)}"] if deleted else []
+    warnings = [f"deleted since the position was taken: {list_topics(deleted)}"] if deleted else []
     if new:
-        warnings.append(f"read from the first record, because the position has no offsets: {_listed(new)}")
+        warnings.append(
+            f"read from the first record, because the position has no offsets: {list_topics(new)}"
+        )
     if removed:
         warnings.append(f"retention has already removed {counted(removed, 'record')} from the position on")
     return Resolved(offsets, removed, warnings)
@@ -127,7 +128,3 @@ def _check_history(
             "the position's offsets may mean other records here: it is from another cluster, from before a "
             "restore or recovery, or ahead of a promoted standby, or its end was not copied. Use a time",
         ) from None
-
-
-def _listed(names: Sequence[str]) -> str:
-    return ", ".join(names[:5]) + (f" and {len(names) - 5:,} more" if len(names) > 5 else "")
