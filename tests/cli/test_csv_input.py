@@ -113,6 +113,7 @@ def test_details_above_a_table_are_refused_before_any_is_published() -> None:
         ("a;b,c\n1;2,3\n", "line 1: fields could be separated by ',' or ';': choose one with --separator"),
         ('id,x\n1,2\n3,"open\n4,5\n', "line 3: a quote in the row that begins here is not closed"),
         ('id,x\n1,2\n3,"a "b" c"\n', "line 3: a quote .* not doubled"),
+        ('id\tx\n1\t2\n3\t"a" b\n', "line 3: a quote .* a tab expected"),
         ('""\n1\n', "line 1: no column has a name"),
         ("id,x\n" + "1,2\n" * 30 + "1,2,3\n", "line 32: 3 fields, but 2 column names; a separator inside"),
     ],
