@@ -203,7 +203,10 @@ class GroupSetup:
 
     def _warn_of(self, topic: str) -> None:
         if self._is_due(topic):
-            text = "group %s: handler %s waits for topic %s, which does not exist: holdfast topic create %s"
+            text = (
+                "group %s: handler %s waits for topic %s, which does not exist. Apply your set-up file if "
+                "you have one, or else run: holdfast topic create %s"
+            )
             logger.warning(text, self._group, self._handler.name, topic, topic)
             if (metrics := client_metrics()) is not None:
                 metrics.waited_for_topic(topic, self._group)
