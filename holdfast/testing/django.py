@@ -19,6 +19,7 @@ from holdfast.integrations.django import backend, project
 from holdfast.integrations.django.database import Outbox, open_transactions
 from holdfast.integrations.django.events import import_handlers
 from holdfast.integrations.django.worker import task_handler
+from holdfast.integrations.task_queues import logger
 from holdfast.outbox.relay import Relay
 from holdfast.testing.bus import TestBus
 from holdfast.testing.sync_bus import SyncTestBus
@@ -50,6 +51,8 @@ def project_test_bus() -> Iterator[SyncTestBus]:
         _check_handlers()
         for each in backend.backends():
             if not each.has_own_client:
+                if not each.queues:
+                    logger.warning("tests run no task of TASKS[%r] until its QUEUES lists queues", each.alias)
                 for queue in sorted(each.queues):
                     test.include(task_handler(each, queue))
         if project.has_tables():

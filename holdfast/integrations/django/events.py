@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
+from types import ModuleType
 from typing import Any, ParamSpec, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
@@ -68,8 +69,13 @@ def import_handlers() -> None:
     """Import the project's modules of handlers, and add their handlers to the project's client."""
     bus = project_client()
     for module in handler_modules():
-        # Add the handlers that the client lacks. `isinstance` is avoided, as it evaluates lazy objects.
-        for value in list(vars(module).values()):
-            for each in (*value.stacked_on, value) if issubclass(type(value), Handler) else ():
-                if each not in bus.handlers:
-                    bus.include(each)
+        for handler in handlers_in(module):
+            if handler not in bus.handlers:
+                bus.include(handler)
+
+
+def handlers_in(module: ModuleType) -> list[Handler[Any, Any]]:
+    """Return the handlers that a module defines or imports."""
+    # `isinstance` is avoided, because it evaluates lazy objects.
+    found = [value for value in list(vars(module).values()) if issubclass(type(value), Handler)]
+    return [each for handler in found for each in (*handler.stacked_on, handler)]

@@ -74,6 +74,8 @@ def handler_modules() -> Iterator[ModuleType]:
         except Exception as error:
             error.add_note(
                 f"To leave {name} out, list only your modules of handlers in HOLDFAST['HANDLERS']."
+                if setting("HANDLERS") is None
+                else f"{name} is imported because HOLDFAST['HANDLERS'] lists it."
             )
             raise
         yield module

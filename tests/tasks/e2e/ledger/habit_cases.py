@@ -1,6 +1,7 @@
 """Holds the project's tests of Django's habits and of the guide's recipes; see ``cases.py``."""
 
 import json
+import logging
 import re
 import signal
 import sys
@@ -25,6 +26,7 @@ from holdfast.integrations.django.framework import base
 from holdfast.integrations.django.management.commands import holdfast_worker
 from holdfast.integrations.django.tables.models import Inbox
 from holdfast.testing import TestBus
+from holdfast.testing.django import project_test_bus
 
 from .models import Invoice
 
@@ -117,6 +119,9 @@ def test_the_error_of_a_foreign_module_names_the_key_that_leaves_it_out(settings
         list(project.handler_modules())
     settings.HOLDFAST = {"HANDLERS": ["ledger.handlers"]}
     assert list(project.handler_modules()) == [sys.modules["ledger.handlers"]]
+    settings.HOLDFAST = {"HANDLERS": ["ledger.handler"]}
+    with pytest.raises(ModuleNotFoundError, match=r"because HOLDFAST\['HANDLERS'\] lists it"):
+        list(project.handler_modules())
     settings.HOLDFAST = {"HANDLERS": "ledger.handlers"}
     assert "must be a list" in checks.run_checks()[0].msg
 
@@ -152,6 +157,31 @@ def test_the_worker_names_the_queues_that_it_leaves_out_and_its_advice_runs_them
     assert (start_worker()[0], caplog.text) == (["default/a", "default/b"], "")
     start_worker("--queue", "a")
     assert "does not run the queues ['b'] of TASKS['default']" in caplog.text
+
+
+def test_the_worker_names_a_listed_module_without_handlers(settings, caplog):
+    settings.HOLDFAST = {"HANDLERS": ["ledger.handlers", "ledger", "ledger.models"]}
+    start_worker()
+    assert re.findall(r"lists (\S+), which has no handler", caplog.text) == ["ledger.models"]
+
+
+def test_the_worker_names_the_options_that_the_projects_logging_overrides(caplog):
+    start_worker()
+    assert "ignores" not in caplog.text
+    start_worker("--log-level", "info", "--json")  # The fixture has given the root logger a handler.
+    assert "ignores --log-level and --json" in caplog.text
+    with patch.object(logging.root, "handlers", []), patch.object(holdfast_worker, "logger") as logger:
+        start_worker("--json")
+    assert "ignores" not in str(logger.mock_calls)
+
+
+def test_a_test_bus_names_the_backend_whose_tasks_it_does_not_run(db, settings, caplog):
+    settings.TASKS = {
+        "default": {"BACKEND": BACKEND, "QUEUES": ["a"]},
+        "any": {"BACKEND": BACKEND, "QUEUES": []},
+    }
+    with project_test_bus():
+        assert re.findall(r"run no task of (\S+)", caplog.text) == ["TASKS['any']"]
 
 
 @pytest.mark.parametrize("spare", [0, -1])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import shlex
 import sys
 from argparse import ArgumentParser
@@ -16,7 +17,7 @@ from holdfast import HoldfastError, SyncClient
 from holdfast.integrations.django import project
 from holdfast.integrations.django.backend import Backend, backends, uses_setting
 from holdfast.integrations.django.database import Outbox
-from holdfast.integrations.django.events import import_handlers
+from holdfast.integrations.django.events import handlers_in, import_handlers
 from holdfast.integrations.django.forks import detach_forked_children
 from holdfast.integrations.django.framework import task_backends
 from holdfast.integrations.django.pools import warn_of_pooler, warn_of_small_pools
@@ -58,6 +59,7 @@ class Command(BaseCommand):
         given = {name: options[name] for name in _RUN_OPTIONS if options[name] is not None}
 
         def load() -> SyncClient:
+            _warn_of_ignored_log_options(given)
             _warn_of_other_queues(backend, queues)
             detach_forked_children()
             bus = _project_worker() if runs_project else backend.task_queues.bus
@@ -125,10 +127,33 @@ def _warn_of_other_queues(running: Any, queues: list[str]) -> None:
             )
 
 
+def _warn_of_ignored_log_options(given: dict[str, Any]) -> None:
+    """Name the options that the project's ``LOGGING`` overrides."""
+    flags = [flag for name, flag in (("log_level", "--log-level"), ("as_json", "--json")) if name in given]
+    if flags and logging.root.handlers:
+        logger.warning(
+            "the worker ignores %s, because the project has configured the root logger. In LOGGING, set "
+            "the level of the logger 'holdfast', or the formatter of the root logger's handler",
+            " and ".join(flags),
+        )
+
+
+def _warn_of_modules_without_handlers(bus: SyncClient) -> None:
+    """Name the entries of ``HANDLERS`` that add nothing, such as an app instead of its module."""
+    for name in project.setting("HANDLERS") or ():
+        # A module may import its handlers, and a package may import the modules that define them.
+        is_defined = any(handler.name.startswith(f"{name}.") for handler in bus.handlers)
+        if not is_defined and not handlers_in(sys.modules[name]):
+            logger.warning(
+                "HOLDFAST['HANDLERS'] lists %s, which has no handler; list the module with @subscriber", name
+            )
+
+
 def _project_worker() -> SyncClient:
     """Return the project's client, with the handlers of the installed apps and the relay."""
     import_handlers()
     bus = project.project_client()
+    _warn_of_modules_without_handlers(bus)
     if project.has_tables():
         outbox = Outbox()
 
