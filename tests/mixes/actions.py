@@ -1,0 +1,249 @@
+"""Carries out the actions of the table, and notes what each gives up or repeats."""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from dataclasses import replace
+
+from holdfast import Retry
+from holdfast.errors import AlreadySettledError
+
+from .table import BACKOFF, RESTART, TIMEOUT
+from .worker import DEAD, GROUP, id_of
+
+REPLAY = "fix"
+#: An action waits this many seconds for a record to act on.
+_PATIENCE = 400.0
+_UNITS = {"m": 60, "h": 3600}
+
+
+def size_of(limit):
+    """Return a limit as a number of records, per second or at once."""
+    records, _, unit = str(limit).partition("/")
+    return float(records) / _UNITS.get(unit, 1)
+
+
+class Operator:
+    """Has one method for each action. A method returns False if it found nothing to act on.
+
+    Attributes:
+        old_start, old_end: the cuts before and after the records that a replay reads.
+        has_replay: the named replay exists.
+    """
+
+    def __init__(self, client, bus, history, workers, rng):
+        self._client, self._bus, self._history, self._workers, self._rng = client, bus, history, workers, rng
+        self._mix = history.mix
+        self.old_start = self.old_start_time = self.old_end = None
+        self.has_replay = False
+
+    async def act(self, name):
+        if await getattr(self, name)() is False:
+            self._history.unused.add(name)
+
+    def _note(self, name):
+        self._history.events.append((self._bus.clock.time(), name))
+
+    async def look(self):
+        """Ask everything that an operator can ask about a group. No answer may be an error."""
+        client, item = self._client, self._rng.choice(self._history.items)
+        assert [it.name for it in await client.groups()] == [(await client.group(GROUP)).name]
+        assert (await client.diagnose_group(GROUP)).in_words()
+        assert str(await client.group_position(GROUP))
+        await client.stuck_records(GROUP)
+        await client.find_record(item.topic, item.partition, item.offset)
+        assert len(await client.replays(GROUP)) == self.has_replay
+
+    async def set_limit(self, name, limit):
+        if name == "replay.rate":
+            await self._client.resume_replay(REPLAY, rate=size_of(limit) or math.inf)
+        else:
+            await self._change(**{name: limit})
+        self._history.limits.append((self._bus.clock.time(), name, size_of(limit)))
+
+    async def _change(self, **changes):
+        await self._client.put_group(GROUP, replace((await self._client.group(GROUP)).definition, **changes))
+
+    # -- named replays ------------------------------------------------------
+
+    async def start_replay(self):
+        mix = self._mix
+        starts = {"cut": self.old_start, "time": self.old_start_time, None: "earliest"}
+        options = {
+            "end": self.old_end,
+            "topics": "t.a",
+            "where": "json.quarter != 0",
+            "rate": mix.get("replay.rate"),
+            "time_basis": "append",
+        }
+        options = {name: value for name, value in options.items() if mix.has(f"replay.{name}")}
+        await self._client.start_replay(REPLAY, GROUP, start=starts[mix.get("replay.start")], **options)
+        self.has_replay = True
+
+    async def pause_replay(self):
+        if not self.has_replay:
+            return False
+        await self._client.pause_replay(REPLAY)
+        await self._bus.settle()
+        sent = len(self._history.deliveries)
+        await self._bus.advance(TIMEOUT)
+        went_on = any(it.is_replayed for it in self._history.deliveries[sent:])
+        self._history.require(not went_on, "replay: a paused replay was delivered")
+        await self._client.resume_replay(REPLAY)
+
+    async def resume_replay(self):
+        return self.has_replay and await self.set_limit("replay.rate", 0)
+
+    async def cancel_replay(self):
+        if not self.has_replay:
+            return False
+        await self._client.cancel_replay(REPLAY)
+        self.has_replay = False
+        self._note("cancel_replay")
+
+    # -- the group ----------------------------------------------------------
+
+    async def put_group(self):
+        """Change settings that no limit's own change covers, and revert them."""
+        before = (await self._client.group(GROUP)).definition
+        retry = (
+            before.retry if self._mix.has("semantics=at_most_once") else Retry(before.retry.attempts, 9, 9)
+        )
+        await self._change(retry=retry, max_unacked=3)
+        await self._bus.advance(2 * BACKOFF)
+        await self._client.put_group(GROUP, before)
+        after = (await self._client.group(GROUP)).definition
+        self._history.require(after == before, f"definition: {before} was reverted to {after}")
+
+    async def seek_group(self):
+        self._note("seek_group")
+        if self._mix.has("seek_group=back"):
+            await self._client.seek_group(GROUP, None, self.old_end)
+        elif self._mix.has("seek_group=undone"):
+            position = await self._client.group_position(GROUP)
+            await self._client.seek_group(GROUP, None, "latest")
+            await self._bus.advance(BACKOFF)
+            await self._client.seek_group(GROUP, None, position)
+        else:
+            await self._client.seek_group(GROUP, None, "latest")
+            self._give_up(it for it in self._history.items if not it.is_old)
+
+    async def delete_group(self):
+        """Stop all workers, delete the group, and create it again at an earlier position."""
+        definition, stopped = (await self._client.group(GROUP)).definition, []
+        waits_until = self._bus.clock.time() + RESTART
+        while self._bus.members or self._bus.clock.time() <= waits_until:
+            for worker in self._workers[:]:
+                worker.stop()
+                stopped.append(worker)
+            await self._bus.advance(RESTART / 2)
+        if self.has_replay:
+            await self.cancel_replay()
+        self._note("delete_group")
+        await self._client.delete_group(GROUP)
+        await self._client.create_group(GROUP, replace(definition, start=self.old_end))
+        for worker in stopped:
+            worker.successor()
+
+    # -- single records -----------------------------------------------------
+
+    def _give_up(self, items):
+        for item in items:
+            item.is_given_up = True
+
+    async def _parked(self):
+        """Wait for a parked record, and return a list with its entry and its item, or an empty list."""
+        for _ in range(int(_PATIENCE / RESTART)):
+            for entry in await self._client.retries(GROUP, parked=True, limit=1):
+                place = entry.topic, entry.partition, entry.offset
+                items = [it for it in self._history.items if (it.topic, it.partition, it.offset) == place]
+                if items:
+                    self._note("resolve")
+                    return [(entry, place, items[0])]
+            await self._bus.advance(RESTART)
+        return []
+
+    async def retry_record(self):
+        for _, place, _ in await self._parked():
+            return await self._client.retry_record(GROUP, place)
+        return False
+
+    async def discard_record(self):
+        for _, place, item in await self._parked():
+            self._give_up([item])
+            return await self._client.discard_record(GROUP, place)
+        return False
+
+    async def dead_letter_record(self):
+        for _, place, _ in await self._parked():
+            return await self._client.dead_letter_record(GROUP, place)
+        return False
+
+    async def resolve_records(self):
+        for entry, _, _ in await self._parked():
+            return await self._client.resolve_records(GROUP, [entry], "retry")
+        return False
+
+    async def restore_parked(self):
+        discard = self._mix.has("restore_parked=discard")
+        for _, place, item in await self._parked():
+            self._give_up([item] * discard)
+            return await self._client.restore_parked(GROUP, [place], discard=discard)
+        return False
+
+    async def skip_records(self):
+        delivered = {it.item for it in self._history.deliveries}
+        for item in reversed(self._history.items):
+            if item.is_wanted and not item.is_given_up and item not in delivered:
+                with suppress(AlreadySettledError):
+                    await self._client.skip_records(GROUP, item.topic, item.partition, [item.offset])
+                    return self._give_up([item])
+        return False
+
+    async def erase(self):
+        victim = self._rng.choice([it for it in self._history.items if it.key and not it.is_old])
+        self._give_up(it for it in self._history.items if (it.topic, it.key) == (victim.topic, victim.key))
+        self._note("erase")
+        await self._client.erase(victim.topic, victim.key)
+
+    # -- dead letters -------------------------------------------------------
+
+    async def _letters(self):
+        await self._bus.wait_for(lambda: self._bus.dead_letters(DEAD), _PATIENCE)
+        return [self._history.items[id_of(it.value)] async for it in self._client.dead_letters(DEAD)]
+
+    async def redrive_dead_letters(self):
+        items = await self._letters()
+        for item in items:
+            item.is_moved = True
+        await self._client.redrive_dead_letters(DEAD, force=True)
+        return bool(items)
+
+    async def discard_dead_letters(self):
+        items = await self._letters()
+        await self._client.discard_dead_letters(DEAD)
+        self._history.require(not self._bus.dead_letters(DEAD), "dead letters: a discarded one is listed")
+        return bool(items)
+
+    # -- faults -------------------------------------------------------------
+
+    async def _a_worker(self):
+        await self._bus.wait_for(lambda: self._workers, _PATIENCE)
+        return self._rng.sample(self._workers, min(len(self._workers), 1))
+
+    async def deploy(self):
+        for worker in await self._a_worker():
+            self._note("deploy")
+            worker.stop()
+            return worker.successor()
+        return False
+
+    async def kill_worker(self):
+        for worker in await self._a_worker():
+            return worker.kill("kill_worker")
+        return False
+
+    async def change_leader(self):
+        self._note("change_leader")
+        self._bus.restart_broker()

@@ -1,0 +1,126 @@
+"""Holds what happened in a run: the records, their deliveries and calls, and what the operator did."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+
+from .drawing import Mix
+
+#: The handler never gets past a record of these kinds, until the run cures them.
+STUCK = {"fails", "fails_slowly", "hangs", "kills", "rejected", "parked", "postponed", "fatal_error"}
+#: The handler's function is never called with a record of these kinds.
+UNFIT = {"undecodable", "unknown_type"}
+
+
+@dataclass(eq=False)
+class Item:
+    """Describes a published record.
+
+    Attributes:
+        is_wanted: the group reads the record's topic from before the record, and its filter selects it.
+        is_old: the record is in the history that a replay reads.
+        is_given_up: an operator has skipped, discarded or erased it.
+        is_moved: an operator has made it come again out of order.
+    """
+
+    id: int
+    kind: str
+    topic: str
+    key: bytes
+    tenant: str
+    at: float
+    is_wanted: bool
+    is_old: bool
+    partition: int = 0
+    offset: int = 0
+    is_given_up: bool = False
+    is_moved: bool = False
+
+    def __repr__(self):
+        return f"{self.kind} record {self.id} ({self.topic}[{self.partition}]@{self.offset}, {self.key})"
+
+    def is_bad(self, *, is_replayed):
+        """Tell whether the handler fails with this record for as long as it is not cured."""
+        return self.kind in STUCK | UNFIT or (is_replayed and self.kind == "fails_in_replay")
+
+
+@dataclass
+class Delivery:
+    """Describes one record that the leader sent. ``attempts`` counts its earlier failures."""
+
+    at: float
+    item: Item
+    is_replayed: bool
+    attempts: int
+
+
+@dataclass(eq=False)
+class Handling:
+    """Describes one record in one call of the handler. The records of a batch share ``call``.
+
+    Attributes:
+        outcome: "ok", "failed", or "cut" by a timeout, a shutdown or a kill; empty while the call runs.
+    """
+
+    item: Item
+    call: int
+    worker: str
+    is_replayed: bool
+    attempt: int
+    is_alone: bool
+    began: float
+    ended: float = math.inf
+    outcome: str = ""
+
+
+@dataclass
+class History:
+    """Collects the events of a run, and the violations that were noticed on the way.
+
+    Attributes:
+        limits: each change of a limit, as (time, name, records per second or at once; 0 means no limit).
+        events: the time and name of each action and crash.
+        unused: the drawn names that had no effect: actions without an object, and limits that never bound.
+    """
+
+    mix: Mix
+    items: list[Item] = field(default_factory=list)
+    deliveries: list[Delivery] = field(default_factory=list)
+    handlings: list[Handling] = field(default_factory=list)
+    limits: list[tuple[float, str, float]] = field(default_factory=list)
+    events: list[tuple[float, str]] = field(default_factory=list)
+    unused: set[str] = field(default_factory=set)
+    violations: list[str] = field(default_factory=list)
+    is_cured: bool = False
+
+    def require(self, holds, text):
+        """Note a violation. Its text begins with the name of the broken rule, and a colon."""
+        if not holds:
+            self.violations.append(text)
+
+    def times_of(self, *names):
+        return [at for at, name in self.events if name in names]
+
+    def successes(self, *, is_replayed):
+        return [it for it in self.handlings if it.outcome == "ok" and it.is_replayed == is_replayed]
+
+    def tenant_of(self, item):
+        return item.key if self.mix.has("fair_by=key") else item.tenant
+
+    def queue_of(self, item):
+        """Return what the records share that the group keeps in order with this one."""
+        if self.mix.has("ordering=none") or (self.mix.has("ordering=key") and not item.key):
+            return item.id
+        return item.topic, item.key if self.mix.has("ordering=key") else item.partition
+
+    def in_replay(self, item):
+        """Tell whether the named replay covers a record, by the arguments that ``Operator`` gives it."""
+        has = self.mix.has
+        return (
+            item.is_old
+            # The records before a group's start count as settled, so a replay from the earliest has them.
+            and (item.is_wanted or (item.kind == "early" and not has("replay.start")))
+            and not (has("replay.where") and item.id % 4 == 0)
+            and not (has("replay.topics") and item.topic != "t.a")
+        )

@@ -1,0 +1,233 @@
+"""Judges the history of a finished run by the promises."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections import Counter, defaultdict
+from itertools import pairwise
+from typing import NamedTuple
+
+from holdfast import ReplayInfo
+
+from .history import UNFIT, Item
+from .table import BACKOFF, LIMITS, QUICK, TIMEOUT
+
+#: A test bus may run a step this many seconds early or late.
+_MOMENT = 0.02
+_REPEATING = ("seek_group", "delete_group")
+_KILLS = ("crash", "kill_worker")
+
+
+class Ending(NamedTuple):
+    """Holds what the brokers have at the end: dead letters, results of transactions, and the replay's counts."""
+
+    letters: list[Item]
+    results: list[bytes]
+    replay: ReplayInfo | None
+
+
+def judge(history, ending):
+    """Add the violations of a whole run to its history."""
+    for check in (_outcomes, _order, _attempts, _results, _replay, _slots, _rates, _tenant_slots, _crashes):
+        check(history, ending)
+
+
+def most_crashes(mix, attempts):
+    """Return how many crashes promise 30 allows one killing record."""
+    at_once = mix.get("concurrency", 1) * mix.get("batch", 1)
+    return attempts + 2 + max(0, math.ceil(math.log(at_once, 4)) - 1)
+
+
+def _by(key, things):
+    found = defaultdict(list)
+    for thing in things:
+        found[key(thing)].append(thing)
+    return found
+
+
+def _takes_records_back(history):
+    """Tell whether the leader may have taken records from a worker that was still handling them."""
+    return history.mix.has("max_lease") and history.mix.has("hangs") and not history.mix.has("timeout")
+
+
+def _outcomes(history, ending):
+    """Check that each record has one outcome (promises 7 and 12), and that no other record was delivered."""
+    require, mix = history.require, history.mix
+    handled, letters = (
+        Counter(it.item for it in history.successes(is_replayed=False)),
+        Counter(ending.letters),
+    )
+    called = {it.item for it in history.handlings if not it.is_replayed}
+    repeats = history.times_of(*_REPEATING)
+    may_repeat = repeats or history.times_of(*_KILLS) or _takes_records_back(history)
+    for item in history.items:
+        if not item.is_wanted or item.kind in UNFIT:
+            require(item not in called, f"selection: the handler got {item}")
+        is_skipped = item.kind == "unknown_type" and mix.has("on_unknown_type=skip")
+        if item.kind == "filter_error" or (item.kind in UNFIT and mix.has("dead_letter")):
+            is_dead = mix.has("on_filter_error") if item.kind == "filter_error" else not is_skipped
+            require(item.is_given_up or bool(letters[item]) == is_dead, f"dead letters: wrong for {item}")
+        elif mix.has("semantics=at_most_once"):
+            calls = Counter(it.outcome for it in history.handlings if it.item is item and not it.is_replayed)
+            is_once = sum(it.item is item and not it.is_replayed for it in history.deliveries) <= 1
+            require(is_once or repeats, f"at most once: {item} came again")
+            may_be_lost = history.times_of(*_KILLS, "change_leader", *_REPEATING) or item.kind in UNFIT
+            require(calls or may_be_lost or item.is_given_up or not item.is_wanted, f"loss: {item}")
+        elif item.is_wanted and item.kind not in UNFIT:
+            require(handled[item] or letters[item] or item.is_given_up, f"loss: {item}")
+            outcomes = handled[item] + letters[item] * (item.kind != "fails_in_replay")
+            require(
+                outcomes <= 1 or may_repeat or item.is_moved, f"duplicate: {item} has {outcomes} outcomes"
+            )
+
+
+def _order(history, ending):
+    """Check that the records of a queue are handled one at a time and in order (promises 11 and 31)."""
+    if _takes_records_back(history):
+        return
+    seeks = history.times_of("seek_group", "cancel_replay")
+    in_order = (it for it in history.handlings if not it.item.is_moved)
+    for handlings in _by(lambda it: (it.is_replayed, history.queue_of(it.item)), in_order).values():
+        for first, second in pairwise(handlings):
+            is_apart = first.call == second.call or first.ended <= second.began
+            is_cut_off = any(first.began <= at <= first.ended for at in seeks)
+            history.require(is_apart or is_cut_off, f"order: {second.item} ran beside {first.item}")
+        offsets = [it.item.offset for it in handlings if it.outcome == "ok" and not it.item.is_given_up]
+        firsts = list(dict.fromkeys(offsets))
+        if not history.times_of(*_REPEATING):
+            history.require(firsts == sorted(firsts), f"order: {handlings[0].item} is followed by {firsts}")
+            history.require(offsets[-1:] == firsts[-1:], f"order: the calls end on an old record: {offsets}")
+
+
+def _attempts(history, ending):
+    """Check that only a record's own failures cost it attempts (promise 30), and that retries wait (11)."""
+    require, mix = history.require, history.mix
+    most = mix.get("retry").attempts if mix.has("retry") else 0
+    is_proven = not (history.times_of("kill_worker") or _takes_records_back(history))
+    for (item, is_replayed), handlings in _by(
+        lambda it: (it.item, it.is_replayed), history.handlings
+    ).items():
+        if is_proven and item.kind != "flaky" and not item.is_bad(is_replayed=is_replayed):
+            is_blamed = handlings[-1].attempt > 1 or (
+                item.kind != "fails_in_replay" and item in ending.letters
+            )
+            require(not is_blamed, f"blame: {item} lost an attempt")
+        if most and item.kind not in ("parked", "postponed"):
+            require(handlings[-1].attempt <= most, f"attempts: {item} got {handlings[-1].attempt}")
+        for first, second in pairwise(handlings):
+            if item.kind == "fails" and mix.has("retry") and second.attempt > first.attempt:
+                is_due = second.began >= first.ended + BACKOFF - _MOMENT or item.is_moved
+                require(is_due or not is_proven, f"attempts: {item} was retried early")
+
+
+def _results(history, ending):
+    """Check that each record's transaction has committed once (promise 13)."""
+    if not history.mix.has("semantics=exactly_once"):
+        return
+    results = Counter((it["id"], it["is_replayed"]) for it in map(json.loads, ending.results))
+    for item in history.items:
+        count, may_repeat = results[item.id, False], history.times_of(*_REPEATING) or item.is_moved
+        is_handled = item.is_wanted and item.kind not in UNFIT and item not in ending.letters
+        history.require(count or item.is_given_up or not is_handled, f"exactly once: {item} has no result")
+        history.require(count <= 1 or may_repeat, f"exactly once: {item} has {count} results")
+        history.require(results[item.id, True] <= 1, f"exactly once: {item} has several replayed results")
+
+
+def _replay(history, ending):
+    """Check that a named replay covers exactly its records, and counts them (promise 20)."""
+    covered = {it for it in history.items if history.in_replay(it)}
+    replayed = {it.item for it in history.handlings if it.is_replayed}
+    history.require(replayed <= covered, f"replay: it delivered {replayed - covered}")
+    if (info := ending.replay) is None:
+        return
+    if not (history.mix.has("semantics=at_most_once") and history.times_of(*_KILLS, "change_leader")):
+        left = {it for it in covered - replayed if not it.is_given_up}
+        history.require(not left, f"replay: it left out {left}")
+    history.require(info.done + info.missed == info.total, f"replay: the counts differ in {info}")
+    if not history.times_of("erase"):
+        history.require(
+            info.handled + info.dead == len(covered), f"replay: {len(covered)} records, but {info}"
+        )
+
+
+def _most_at_once(handlings, at):
+    return {it.call for it in handlings if it.began <= at < it.ended}
+
+
+def _slots(history, ending):
+    """Check a handler's ``concurrency`` and ``batch``, which hold for live and replayed records together."""
+    mix = history.mix
+    sizes = Counter(it.call for it in history.handlings)
+    history.require(max(sizes.values()) <= mix.get("batch", 1), "slots: a batch was too large")
+    for handlings in _by(lambda it: it.worker, history.handlings).values():
+        most = max(len(_most_at_once(handlings, it.began)) for it in handlings)
+        history.require(most <= mix.get("concurrency", 1), f"slots: a worker ran {most} calls at once")
+
+
+def _limit_at(history, name, at):
+    """Return the time of a limit's last change before ``at``, and its size."""
+    return max((since, size) for since, each, size in history.limits if each == name and since <= at)
+
+
+def _rates(history, ending):
+    """Check each rate for live and replayed records together (promises 11 and 20), and that it has bound."""
+    resets = history.times_of("change_leader", "delete_group")
+    accounts = {
+        "rate_limit": lambda it: True,
+        "tenant_rate": lambda it: history.tenant_of(it.item),
+        "replay.rate": lambda it: it.is_replayed or None,
+    }
+    for name in filter(history.mix.has, accounts):
+        has_bound = False
+        for account, deliveries in _by(accounts[name], history.deliveries).items():
+            for first, second in pairwise(deliveries if account is not None else ()):
+                since, rate = _limit_at(history, name, second.at)
+                # A suspect does not wait for its tenant's rate, and a new leader allows one more burst.
+                is_excused = name == "tenant_rate" and any(
+                    at <= second.at for at in history.times_of(*_KILLS)
+                )
+                is_excused |= any(first.at <= at <= second.at for at in (since, *resets))
+                if rate and not is_excused:
+                    early = first.at + 1 / rate - second.at
+                    history.require(early < _MOMENT, f"{name}: {second.item} came {early:.1f} s early")
+                    has_bound |= early > -_MOMENT
+        if not has_bound:
+            history.unused.add(name)
+
+
+def _tenant_slots(history, ending):
+    """Check ``tenant_concurrency`` for live and replayed records together (promise 11), and that it has bound."""
+    name = LIMITS[2]
+    if not history.mix.has(name):
+        return
+    upsets, has_bound = history.times_of(*_KILLS, "change_leader", "seek_group", "cancel_replay"), False
+    for handlings in _by(lambda it: history.tenant_of(it.item), history.handlings).values():
+        for it in handlings:
+            since, limit = _limit_at(history, name, it.began)
+            running = sum(other.began <= it.began < other.ended for other in handlings)
+            is_upset = any(0 <= it.began - at <= 3 * TIMEOUT for at in upsets) or _takes_records_back(history)
+            is_lowered = 0 < since > it.began - 4 * QUICK - history.mix.get("max_wait", 0)
+            history.require(
+                running <= limit or is_upset or is_lowered, f"{name}: {running} ran with {it.item}"
+            )
+            has_bound |= running == limit or history.mix.get("concurrency", 1) == 1
+    if not has_bound:
+        history.unused.add(name)
+    begun = _by(lambda it: it.item, (it for it in history.handlings if it.is_replayed))
+    for sent in (it for it in history.deliveries if it.is_replayed and not history.times_of(*_KILLS)):
+        waited = min((it.began - sent.at for it in begun[sent.item] if it.began >= sent.at), default=0)
+        is_prompt = waited <= history.mix.get("max_wait", 0) + _MOMENT or history.mix.has("breaker")
+        history.require(
+            is_prompt, f"replay's slot: {sent.item} held its tenant's slot idly for {waited:.0f} s"
+        )
+
+
+def _crashes(history, ending):
+    """Check how many crashes a killing record has caused (promise 30)."""
+    mix = history.mix
+    attempts = mix.get("retry").attempts if mix.has("retry") else 0
+    restarts = history.times_of("kill_worker", "change_leader", *_REPEATING)
+    if attempts and not restarts and not any(it.is_moved for it in history.items if it.kind == "kills"):
+        crashes = len(history.times_of("crash"))
+        history.require(crashes <= most_crashes(mix, attempts), f"crashes: one record caused {crashes}")

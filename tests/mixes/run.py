@@ -1,0 +1,308 @@
+"""Runs one mix with real handlers and delivery rules, in virtual time.
+
+A run has five scenes. A healthy backlog shows that limits bind and change. A named replay then competes with
+live records. Next, bad records arrive while an operator acts. Then single healthy records measure the progress
+beside the bad ones. At last the bad records are cured, and the group must finish.
+
+The scenes judge what needs the right moment, and ``judge.py`` judges the whole history.
+"""
+
+from __future__ import annotations
+
+import random
+from dataclasses import fields
+
+import holdfast
+from holdfast import GroupDefinition
+from holdfast.records import partition_for
+
+from .actions import REPLAY, Operator, size_of
+from .bus import WatchedBus
+from .history import STUCK, UNFIT, History, Item
+from .judge import Ending, judge, most_crashes
+from .table import ACTIONS, KINDS, LIMITS, QUICK, RESTART, SWEEP, TIMEOUT
+from .worker import DEAD, GROUP, RESULTS, Worker, id_of, options_of, topics_of
+
+_PARTITIONS = 6
+#: Bad records lie only in the first partitions, so that the others show progress under every ordering.
+_BAD_PARTITIONS = 4
+_OLD_RECORDS, _RIVALS, _PROBES = 40, 36, 4
+#: A mix has one record of each drawn kind, or so many. Those that fail are enough to use up any limit.
+_COUNTS = {"fails": 8, "fails_slowly": 5, "hangs": 2, "keyless": 4, "flaky": 3, "parked": 5, "rejected": 2}
+#: Any scene must end within this many seconds.
+_DEADLINE = 3_000.0
+
+
+async def run(mix):
+    """Run a mix, and return its history with all violations."""
+    history, rng = History(mix), random.Random(mix.seed)
+    client = holdfast.connect("broker.invalid:7450")
+    async with WatchedBus(client, history, random.Random(mix.seed)) as bus:
+        await _Scenes(client, bus, history, rng).play()
+    return history
+
+
+class _Scenes:
+    def __init__(self, client, bus, history, rng):
+        self._client, self._bus, self._history, self._rng = client, bus, history, rng
+        self._mix = history.mix
+        self._workers = []
+        self._operator = Operator(client, bus, history, self._workers, rng)
+        self._last_key = 0
+
+    async def play(self):
+        for scene in (self._start, self._backlog, self._replay, self._storm, self._progress, self._finish):
+            if not self._history.violations:
+                await scene()
+
+    # -- records ------------------------------------------------------------
+
+    def _key(self, partitions):
+        """Return a new key that belongs to one of these partitions."""
+        while True:
+            self._last_key += 1
+            if partition_for(key := b"%d" % self._last_key, _PARTITIONS) in partitions:
+                return key
+
+    def _item(self, kind, key, *, tenant="a", topic=None, is_old=False):
+        items, topics = self._history.items, topics_of(self._mix)
+        # The records of one key stay in one topic, so that they meet in one queue.
+        topic = topic or topics[int(key or 0) % 4 == 0 and len(topics) > 1]
+        is_wanted = kind not in ("early", "excluded", "filtered", "filter_error")
+        items.append(Item(len(items), kind, topic, key, tenant, self._bus.clock.time(), is_wanted, is_old))
+        return items[-1]
+
+    async def _publish(self, items):
+        async with self._client.transaction() as transaction:
+            for item in items:
+                value = {
+                    "id": item.id,
+                    "quarter": item.id % 4,
+                    "type": "other" if item.kind == "unknown_type" else "job",
+                    "size": "large" if item.kind == "undecodable" else 1,
+                    "level": {"filtered": 0, "filter_error": "high"}.get(item.kind, 1),
+                }
+                transaction.publish(item.topic, value, item.key or None, headers={"tenant": item.tenant})
+        for item, ack in zip(items, transaction.result.acks, strict=True):
+            item.partition, item.offset = ack.partition, ack.offset
+
+    def _of_one_tenant(self, kinds, **named):
+        """Make records of one tenant, with as many keys as ``fair_by`` allows."""
+        keys = [b"1"] if self._mix.has("fair_by=key") else [self._key(range(_PARTITIONS)) for _ in range(18)]
+        return [self._item(kind, keys[n % len(keys)], **named) for n, kind in enumerate(kinds)]
+
+    def _unhandled(self, *, is_replayed=False):
+        """Return the healthy records that nothing keeps from being handled, and that have not been."""
+        history, mix = self._history, self._mix
+        done = {it.item for it in history.successes(is_replayed=is_replayed)}
+        if mix.has("semantics=at_most_once"):
+            done |= {it.item for it in history.deliveries if it.is_replayed == is_replayed}
+        done |= self._dead(is_replayed=is_replayed)
+        covered = [it for it in history.items if (history.in_replay(it) if is_replayed else it.is_wanted)]
+        bad = [it for it in covered if it.is_bad(is_replayed=is_replayed)]
+        # A small limit of a group lets a bad record pause its whole partition.
+        pauses = mix.has("max_unacked", "max_retrying")
+        queue_of = (lambda it: (it.topic, it.partition)) if pauses else history.queue_of
+        blocked = {queue_of(it) for it in bad}
+        return [it for it in covered if not (it in done or it.is_given_up or queue_of(it) in blocked)]
+
+    def _dead(self, *, is_replayed=False):
+        items = (self._history.items[id_of(it.value)] for it in self._bus.records(DEAD) if it.value)
+        return {it for it in items if it.is_old == is_replayed}
+
+    async def _wait_until_handled(self, *, is_replayed=False):
+        await self._bus.wait_for(lambda: not self._unhandled(is_replayed=is_replayed), _DEADLINE)
+        left = self._unhandled(is_replayed=is_replayed)
+        where = "replayed" if is_replayed else "live"
+        self._history.require(not left, f"progress: {len(left)} {where} records starve, such as {left[:1]}")
+
+    # -- scenes -------------------------------------------------------------
+
+    async def _start(self):
+        bus, client, mix, operator = self._bus, self._client, self._mix, self._operator
+        for topic in (*topics_of(mix), RESULTS, *["t.x"] * mix.has("exclude")):
+            bus.create_topic(topic, _PARTITIONS)
+        if mix.has("start"):
+            await self._publish([self._item("early", b"1", is_old=True)])
+        await bus.advance(QUICK)
+        operator.old_start, operator.old_start_time = await client.cut(), bus.clock.now()
+        options = options_of(mix, operator.old_start)
+        if mix.has("create_dead_letter", "max_lease", "max_retrying"):
+            bus.create_topic(DEAD, 1)
+            shared = {it.name: options[it.name] for it in fields(GroupDefinition) if it.name in options}
+            sources = {"patterns": "t.*"} if mix.has("patterns") else {"topics": topics_of(mix)}
+            await client.create_group(GROUP, GroupDefinition(**shared | sources))
+        self._history.limits += [(0.0, name, size_of(mix.get(name))) for name in LIMITS if mix.has(name)]
+        for _ in range(mix.get("workers", 1)):
+            Worker(bus, self._history, options, self._workers)
+        await bus.advance(QUICK)
+
+    async def _backlog(self):
+        mix = self._mix
+        failing = ["fails_in_replay"] * 6 * mix.has("fails_in_replay")
+        kinds = [*failing, *["filtered"] * 3 * mix.has("where"), *["healthy"] * _OLD_RECORDS]
+        excluded = [self._item("excluded", b"1", topic="t.x")] if mix.has("exclude") else []
+        await self._publish(excluded + self._of_one_tenant(kinds, is_old=True))
+        for name in LIMITS:
+            if mix.has(name) and name != "replay.rate":
+                await self._brake(name)
+        await self._wait_until_handled()
+        await self._bus.advance(2 * SWEEP)
+        self._operator.old_end = await self._client.cut()
+
+    async def _brake(self, name):
+        """Lower a limit while records wait, revert it, and expect the former speed at once."""
+        bus, history = self._bus, self._history
+        await bus.advance(QUICK)
+        await self._operator.set_limit(name, 1 if name == "tenant_concurrency" else "4/h")
+        await bus.advance(4 * QUICK if name == "tenant_concurrency" else TIMEOUT)
+        await self._operator.set_limit(name, self._mix.get(name))
+        sent, is_replayed = len(history.deliveries), name == "replay.rate"
+        waiting = set(self._unhandled(is_replayed=is_replayed)) - {
+            it.item for it in history.deliveries if it.is_replayed == is_replayed
+        }
+        await bus.advance(1 + self._interval(is_replayed=is_replayed) + QUICK + self._mix.get("max_wait", 0))
+        has_gone_on = len(history.deliveries) > sent
+        history.require(has_gone_on or not waiting, f"changed limit: nothing came after {name} was raised")
+
+    def _interval(self, *, is_replayed=False):
+        """Return the longest time between two records that one of the rates demands."""
+        names = ("rate_limit", "tenant_rate", *["replay.rate"] * is_replayed)
+        return max((1 / size_of(self._mix.get(it)) for it in names if self._mix.has(it)), default=0.0)
+
+    async def _replay(self):
+        mix, history = self._mix, self._history
+        if not mix.has("start_replay"):
+            return
+        await self._operator.act("start_replay")
+        if mix.has("replay.rate"):
+            await self._brake("replay.rate")
+        if not mix.has("rate_limit", "tenant_rate", "tenant_concurrency"):
+            return
+        await self._bus.advance(QUICK)
+        sent = len(history.deliveries)
+        await self._publish(self._of_one_tenant(["healthy"] * _RIVALS))
+        await self._wait_until_handled()
+        order = "".join("r" if it.is_replayed else "L" for it in history.deliveries[sent:]).rstrip("r")
+        # With one key, a member that is still handling a live record leaves the limit to the replay.
+        competes = not (mix.has("fair_by=key") and mix.has("ordering=key")) or not mix.has(
+            "tenant_concurrency=2"
+        )
+        competes &= mix.get("tenant_concurrency", 0) <= self._slots or bool(self._interval())
+        # Failures can open the replay's breaker, or block its keys and partitions, for the whole scene.
+        is_hungry = not mix.has("fails_in_replay")
+        is_tenth = (_RIVALS // 18 if is_hungry else 0) <= order.count("r") <= _RIVALS // 5
+        history.require(
+            is_tenth or not competes, f"replay's share: live (L) and replayed (r) came as {order}"
+        )
+
+    @property
+    def _slots(self):
+        return self._mix.get("workers", 1) * self._mix.get("concurrency", 1)
+
+    async def _storm(self):
+        mix, rng = self._mix, self._rng
+        kinds = [
+            it for it in KINDS if mix.has(it) and it != "fails_in_replay" for _ in range(_COUNTS.get(it, 1))
+        ]
+        kinds += ["healthy"] * (200 if mix.has("prefetch=120") and not self._interval() else 12)
+        rng.shuffle(kinds)
+        items, owners = [], {}
+        for kind in kinds:
+            key = b"" if kind == "keyless" else self._key(range(_BAD_PARTITIONS + 2 * (kind == "healthy")))
+            # A third of the healthy records follow an earlier record of their key.
+            key = rng.choice(items).key if kind == "healthy" and items and rng.random() < 1 / 3 else key
+            items.append(self._item(kind, key, tenant=owners.setdefault(key, rng.choice("aabc"))))
+        await self._publish(items)
+        names = [name for name in ACTIONS if mix.has(name) and name != "start_replay"]
+        # These actions come last, because they leave the others nothing to act on.
+        last = ("cancel_replay", "discard_dead_letters", "delete_group", "seek_group")
+        for name in sorted(rng.sample(names, len(names)), key=last.__contains__):
+            await self._bus.advance(rng.uniform(0, 4 * QUICK))
+            await self._operator.act(name)
+        await self._operator.look()
+
+    async def _progress(self):
+        bus, history, mix = self._bus, self._history, self._mix
+        await self._wait_until_handled()
+        if self._operator.has_replay:
+            await self._wait_until_handled(is_replayed=True)
+        # The bound begins when each older record has had its first attempt, and the search for a killer is over.
+        await self._wait_for_first_attempts()
+        began, waits = bus.clock.time(), []
+        for _ in range(_PROBES):
+            probe = self._item("healthy", self._key(range(_BAD_PARTITIONS, _PARTITIONS)), topic="t.a")
+            await self._publish([probe])
+            await self._wait_until_handled()
+            waits += [it.ended - probe.at for it in history.successes(is_replayed=False) if it.item is probe]
+            await bus.advance(self._rng.uniform(0, TIMEOUT / 2))
+        if not mix.has("prefetch", "prefetch_bytes"):
+            longest = max(waits, default=0)
+            history.require(longest <= self._bound(), f"progress: a healthy record waited {longest:.0f} s")
+        await self._expect_retries(began)
+
+    async def _wait_for_first_attempts(self):
+        history = self._history
+        for _ in range(20):
+            sent = len(history.deliveries)
+            await self._bus.advance(2 * TIMEOUT)
+            is_searching = 0 < len(history.times_of("crash")) < most_crashes(self._mix, 3)
+            is_killing = any(it.item.kind == "kills" for it in history.deliveries[sent:])
+            is_new = any(
+                not it.attempts and it.item.kind in STUCK | UNFIT for it in history.deliveries[sent:]
+            )
+            if not is_new and not (is_searching and is_killing):
+                return
+
+    def _bound(self):
+        """Return the longest wait of a healthy record that the manual promises."""
+        mix, history = self._mix, self._history
+        calls = (min(it.ended, self._bus.clock.time()) - it.began for it in history.handlings)
+        longest = max(*calls, TIMEOUT * mix.has("kills")) + mix.get("max_wait", 0)
+        rest = mix.get("breaker").rest + SWEEP if mix.has("breaker") else 0
+        turns = 2 * mix.get("workers", 1) + self._operator.has_replay
+        return 3 * longest + rest + RESTART * mix.has("kills") + turns * self._interval()
+
+    async def _expect_retries(self, since):
+        """Demand that each record which waits for a retry gets one."""
+        history = self._history
+        if self._mix.has("breaker"):
+            return
+        places = {(it.topic, it.partition, it.offset) for it in await self._client.retries(GROUP)}
+        waiting = {it for it in history.items if (it.topic, it.partition, it.offset) in places}
+        waiting = {it for it in waiting if it.kind in ("fails", "fails_slowly") and not it.is_given_up}
+
+        def starved():
+            return waiting - {it.item for it in history.handlings if it.began >= since} - self._dead()
+
+        await self._bus.wait_for(lambda: not starved(), _DEADLINE)
+        history.require(not starved(), f"progress: retries starve, such as {list(starved())[:1]}")
+
+    async def _finish(self):
+        bus, client, history = self._bus, self._client, self._history
+        history.is_cured, has_replay = True, self._operator.has_replay
+        history.events.append((bus.clock.time(), "cure"))
+        for _ in range(int(_DEADLINE / TIMEOUT)):
+            for replay in (None, REPLAY)[: 1 + has_replay]:
+                await self._clear_parked(replay)
+            await bus.advance(TIMEOUT)
+            lag = sum(it.records for it in await client.lag(GROUP))
+            replay = await client.replay_info(REPLAY) if has_replay else None
+            is_running = any(not it.outcome for it in history.handlings)
+            if not (lag or is_running or (replay and replay.state != "done")):
+                break
+        else:
+            history.require(
+                False, f"progress: after the cure, {lag} records are left, and the replay is {replay}"
+            )
+        await bus.advance(2 * QUICK * len(history.items) * self._mix.has("semantics=at_most_once"))
+        letters = [history.items[id_of(it.value)] for it in bus.records(DEAD) if it.value]
+        judge(history, Ending(letters, [it.value for it in bus.records(RESULTS)], replay))
+
+    async def _clear_parked(self, replay):
+        """Restore the parked records, and discard those that no cure helps."""
+        items = {(it.topic, it.partition, it.offset): it for it in self._history.items}
+        for entry in await self._client.retries(GROUP, parked=True, replay=replay):
+            item = items.get(place := (entry.topic, entry.partition, entry.offset))
+            is_hopeless = item is None or item.kind in UNFIT
+            await self._client.restore_parked(GROUP, [place], discard=is_hopeless, replay=replay)

@@ -1,0 +1,169 @@
+"""Lists everything that a mix can draw: a group's options, kinds of records, and actions.
+
+A *choice* is a name with one of its values, such as ``ordering=key``. A name that a mix lacks has its default.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from holdfast import Breaker, Retry
+
+#: These are seconds: of a healthy call, until a call times out, and between two looks at timeouts.
+QUICK, TIMEOUT, SWEEP = 1.0, 20.0, 5.0
+#: A retry waits at least this many seconds, and a killed worker is back after that many.
+BACKOFF, RESTART = 2.0, 10.0
+
+
+class Entry(NamedTuple):
+    """Describes a name that can be drawn.
+
+    Attributes:
+        values: the values by their labels. A value that depends on the run is True, and the run supplies it.
+        needs: requirements of a mix with this name. Each lists names or choices, of which one must be drawn.
+        excludes: names or choices that cannot be drawn with this name.
+    """
+
+    values: dict[str, Any]
+    needs: tuple[str, ...] = ()
+    excludes: str = ""
+
+
+def flag(*needs, excludes=""):
+    return Entry({"": True}, needs, excludes)
+
+
+def one_of(*values, needs=(), excludes=""):
+    return Entry({str(value): value for value in values}, needs, excludes)
+
+
+def _retry(attempts):
+    return Retry(attempts, BACKOFF, 2 * BACKOFF, jitter=0)
+
+
+_UNLEASED = "semantics=at_most_once"
+_SHARED = "ordering=key ordering=none"
+
+#: These are the options of ``subscriber`` and ``GroupDefinition``.
+OPTIONS = {
+    "topics": flag(excludes="patterns"),
+    "patterns": flag(),
+    "exclude": flag("patterns"),
+    "start": one_of("latest", "cut"),
+    "semantics": one_of("at_most_once", "exactly_once"),
+    "ordering": one_of("partition", "key", "none"),
+    "concurrency": one_of(1, 2, 4),
+    "batch": one_of(4, 30),
+    "max_wait": one_of(2, needs=("batch",)),
+    "prefetch": one_of("least", 120),
+    "prefetch_bytes": one_of(100),
+    "payload": flag(excludes="decode"),
+    "decode": flag(),
+    "on_unknown_type": one_of("reject", "skip", needs=("payload",)),
+    "retry": Entry({"endless": _retry(0), "1": _retry(1), "3": _retry(3)}, excludes=_UNLEASED),
+    "dead_letter": flag(excludes=_UNLEASED),
+    "create_dead_letter": one_of(False, needs=("dead_letter",)),
+    "timeout": Entry({"": TIMEOUT}),
+    "breaker": Entry({"": Breaker()}, excludes=_UNLEASED),
+    "fatal": flag(),
+    "classify": flag(),
+    "around": flag(),
+    "on_assigned": flag("ordering=partition", excludes="on_replay=run"),
+    "on_revoked": flag("ordering=partition", excludes="on_replay=run"),
+    "prune": flag(),
+    "prune_every": one_of(30, needs=("prune",)),
+    "ack_timeout": one_of(5),
+    "max_lease": one_of(30, excludes=_UNLEASED),
+    "max_unacked": one_of(8),
+    "max_retrying": one_of(2, excludes=_UNLEASED),
+    "where": flag(),
+    "on_filter_error": one_of("dead_letter", needs=("where", "dead_letter")),
+    "fair_by": one_of("key", "tenant", needs=(_SHARED,), excludes=_UNLEASED),
+    "tenant_rate": one_of("10/m", needs=("fair_by",)),
+    "tenant_concurrency": one_of(1, 2, needs=("fair_by",)),
+    "rate_limit": one_of("15/m"),
+    "on_replay": one_of("run", "function"),
+    "workers": one_of(2, 3),
+}
+
+#: These are the options of ``start_replay``.
+REPLAY_OPTIONS = {
+    "replay.start": one_of("cut", "time", needs=("start_replay",)),
+    "replay.end": flag("start_replay"),
+    "replay.topics": flag("start_replay"),
+    "replay.where": flag("start_replay"),
+    "replay.rate": one_of(0.125, needs=("start_replay",)),
+    "replay.time_basis": one_of("append", needs=("start_replay", "replay.start=time")),
+}
+
+#: These are the kinds of records besides healthy ones. ``worker.py`` says what the handler does with each.
+KINDS = {
+    "keyless": flag(),
+    "flaky": flag(),
+    "fails": flag(),
+    "fails_slowly": flag(),
+    "fails_in_replay": flag("start_replay"),
+    "hangs": flag("timeout max_lease"),
+    "kills": flag(),
+    "rejected": flag(),
+    "parked": flag(),
+    "postponed": flag(),
+    "fatal_error": flag("fatal classify"),
+    "undecodable": flag("payload decode"),
+    "unknown_type": flag("payload"),
+    "filter_error": flag("where"),
+}
+
+#: These are the client's actions on groups, and faults of workers and brokers. ``actions.py`` has each.
+ACTIONS = {
+    "start_replay": flag("on_replay"),
+    "pause_replay": flag("start_replay"),
+    "resume_replay": flag("replay.rate"),
+    "cancel_replay": flag("start_replay"),
+    "put_group": flag(),
+    "seek_group": one_of("back", "latest", "undone"),
+    "delete_group": flag(),
+    "skip_records": flag(excludes=_UNLEASED),
+    "retry_record": flag("parked", excludes=_UNLEASED),
+    "discard_record": flag("parked", excludes=_UNLEASED),
+    "dead_letter_record": flag("parked", "dead_letter"),
+    "resolve_records": flag("parked", excludes=_UNLEASED),
+    "restore_parked": one_of("retry", "discard", needs=("parked",), excludes=_UNLEASED),
+    "redrive_dead_letters": flag("rejected", "dead_letter"),
+    "discard_dead_letters": flag("rejected", "dead_letter"),
+    "erase": flag(),
+    "deploy": flag(),
+    "kill_worker": flag(),
+    "change_leader": flag(),
+}
+
+TABLE = OPTIONS | REPLAY_OPTIONS | KINDS | ACTIONS
+
+#: These rules concern one value of a name. They have the form of ``Entry.needs`` and ``Entry.excludes``.
+VALUE_NEEDS = {"retry=1": ("dead_letter",), "retry=3": ("dead_letter",)}
+VALUE_EXCLUDES = {"ordering=key": _UNLEASED}
+
+#: A mix that has a limit also lowers it, and reverts that change.
+LIMITS = ("rate_limit", "tenant_rate", "tenant_concurrency", "replay.rate")
+
+#: Every run makes these calls, which change no delivery; see ``Operator.look``.
+IN_EVERY_RUN = (
+    *("create_group", "group", "groups", "lag", "retries", "diagnose_group", "stuck_records"),
+    *("find_record", "dead_letters", "group_position", "replays", "replay_info", "subscriber", "include"),
+)
+
+_OTHER_WAY = "tests/contract compares this way to consume with handlers"
+#: These names are never drawn, for the given reasons.
+EXCUSED = {
+    "on_made": "it is called once, before the handler runs",
+    "replay.name": "it only names the replay",
+    "replay.group": "it only names the group",
+    "replay.timeout": "it limits the call, and not the replay",
+    "restore": "it is the former name of restore_parked",
+    "run": "a test bus runs the handlers in its place",
+    "stop": "the action deploy stops one worker in the same way",
+    "join": _OTHER_WAY,
+    "subscribe": _OTHER_WAY,
+    "receive": _OTHER_WAY,
+    "settle": _OTHER_WAY,
+}
