@@ -42,7 +42,8 @@ from holdfast.cluster.delivery.membership.rebalance import Rebalance
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.membership.sticky_assignor import share_out
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
-from holdfast.cluster.delivery.partition.flow import Find, Flow
+from holdfast.cluster.delivery.partition.fetch import Fetch
+from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder, Lease
@@ -245,13 +246,13 @@ def _limit_by_worker() -> AbstractContextManager[None]:
     has: WeakKeyDictionary[TenantLimits, Counter[tuple[Holder | None, int]]] = WeakKeyDictionary()
     asks: Holder | None = None
 
-    def pick_in_turn(self: FairFlow, find: Find, holder: Holder, *rest: int) -> Any:
+    def pick_in_turn(self: FairFlow, fetch: Fetch, *rest: int) -> Any:
         nonlocal asks
-        asks = holder
+        asks = fetch.holder
         for tenant in self.limits.waiting:
             self.limits.wake(tenant)
         try:
-            return pick_stock(self, find, holder, *rest)
+            return pick_stock(self, fetch, *rest)
         finally:
             asks = None
 

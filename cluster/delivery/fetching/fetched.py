@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.slices import Slice
+from holdfast.cluster.delivery.partition.fetch import Pick
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.common.offset_runs import Range, ranges_from, runs_of_ranges
 from holdfast.records import encode_batch
@@ -76,8 +77,6 @@ class Fetched:
 
 
 _OFFSET = itemgetter(0)
-
-Pick = tuple[int, Columns]  # A pick is an offset and the batch that holds it.
 
 
 def cut(flow: Flow, picks: list[Pick]) -> Picked:

@@ -10,8 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from holdfast.cluster.delivery.fetching.delivering import Delivering
+from holdfast.cluster.delivery.fetching.draft import Draft
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.fetching.selection import Delivering, Selection
+from holdfast.cluster.delivery.fetching.selection import Selection
 from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
@@ -76,7 +78,7 @@ def next_delivery(
     flows = group.flows_of(holder)
     if not flows:
         return None
-    hand_out = Selection(reader, group, holder, cache, holder.load.room(room), now, stamp_us, lingered)
+    hand_out = Selection(Draft(reader, group, holder, cache, holder.load.room(room), now, stamp_us, lingered))
     if not (flows := hand_out.with_known_keys(flows)):
         return None
     search, turns = group.search, holder.suspect_turns

@@ -15,7 +15,6 @@ from typing import NamedTuple
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.leases import Holder
-from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
 from holdfast.cluster.delivery.partition.retrying import Retry
 
 #: A suspect that is probably healthy gets this width, so any number of other records may run beside it.
@@ -114,7 +113,7 @@ class SuspectSearch:
             it = heappop(heap)
             # A handler runs one call at a time in an ordered partition, so send it only one batch of that
             # partition's suspects. Further suspects would only wait.
-            is_serial = isinstance(it.flow, OrderedFlow) and holder.share.is_handler
+            is_serial = it.flow.is_serial and holder.share.is_handler
             if is_serial and it.width < _UNLIMITED and of_flow[it.key] >= batch:
                 continue
             yield it
@@ -131,7 +130,7 @@ class SuspectSearch:
         aside = self.aside
         if not suspects:
             self.aside = None if aside is holder else aside
-        elif isinstance(suspects[0].flow, OrderedFlow):
+        elif suspects[0].flow.is_serial:
             return True  # Only the partition's owner can take the suspect.
         elif aside is None or aside.gone:
             self.aside = holder

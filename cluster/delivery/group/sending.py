@@ -32,7 +32,7 @@ from holdfast.v1 import bus_pb2
 
 
 class Sending:
-    """Tracks the streams that may be sent records; implements ``selection.Delivering``.
+    """Tracks the streams that may be sent records; implements ``Delivering``.
 
     Attributes:
         search: tracks the suspects; the scheduler updates it.

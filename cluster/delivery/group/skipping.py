@@ -52,7 +52,7 @@ _SKIPPED_RUN = re.compile(b"[^%c]+" % Verdict.DELIVER)
 
 
 class Skipping:
-    """Judges the records of one group ahead of its cursors; implements ``selection.Skips``."""
+    """Judges the records of one group ahead of its cursors; implements ``delivering.Skips``."""
 
     def __init__(self, state: GroupState, settling: Settling) -> None:
         self._state = state

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from holdfast.cluster.delivery.log.batch_cache import Columns, TenantColumn
 from holdfast.cluster.delivery.log.keys import NOBODY, PartitionKey, tenant_of_queue
+from holdfast.cluster.delivery.partition.fetch import Fetch, Pick
 from holdfast.cluster.delivery.partition.flow import Find, Flow
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.cluster.delivery.partition.key_queues import CountedKeyQueues
@@ -31,6 +32,9 @@ from holdfast.storage.retries import State
 #: At most this many records wait in key queues. Beyond that, a tenant waits until the key of its next record
 #: is free.
 MOST_DEFERRED = 50_000
+
+#: Finding a record's tenant costs as much as passing over this many records.
+_TENANT_LOOKS = 4
 
 #: This describes a record that may be delivered: its offset, its batch and its queue id.
 _Next = tuple[int, Columns, int]
@@ -135,24 +139,36 @@ class FairFlow(KeyedFlow):
 
     # -- handing out ------------------------------------------------------------
 
-    def pick_in_turn(
-        self, find: Find, holder: Holder, lease: int, most: int, room: int, looks: int, stamp_us: int
-    ) -> tuple[list[tuple[int, Columns]], int, int]:
-        """Lease waiting records to ``holder``, one per tenant in turn.
+    def _pick_first_attempts(self, fetch: Fetch, picks: list[Pick]) -> None:
+        """Pick waiting records, one per tenant in turn, and read on when they run out."""
+        self.limits.set_time(fetch.now)
+        used = 0
+        while fetch.fits(len(picks), used) and fetch.looks_left > 0:
+            found, size = self.pick_in_turn(fetch, fetch.holder.credits - len(picks), fetch.bytes_left - used)
+            picks += found
+            used += size
+            if not (fetch.fits(len(picks), used) and (unread := fetch.next_unread())):
+                break
+            at = self.cursor
+            self._pass(fetch, *unread)
+            fetch.count_looks(_TENANT_LOOKS * (self.cursor - at))
+        self._add_runs(fetch, picks, 0, used)
+
+    def _pass(self, fetch: Fetch, columns: Columns, stop: int) -> None:
+        self.read_on(columns.tenants(self.fair_by), stop)
+
+    def pick_in_turn(self, fetch: Fetch, most: int, room: int) -> tuple[list[Pick], int]:
+        """Lease waiting records, one per tenant in turn, and return them with their bytes.
 
         Args:
-            find: returns the batch that holds a record.
-            most: records.
-            room: bytes; the record that goes beyond it is the last.
-            looks: how many records may be passed over because their keys are busy.
-
-        Returns:
-            Each record with its batch, their bytes, and how many were passed over.
+            most: the maximum number of records.
+            room: a limit in bytes. The record that exceeds it is the last.
 
         Raises:
-            DamagedRowError: of the first record, by ``find``.
+            DamagedRowError: the batch of the first record is damaged.
         """
-        picked: list[tuple[int, Columns]] = []
+        find, holder, lease, looks = fetch.columns, fetch.holder, fetch.lease, fetch.looks_left
+        picked: list[Pick] = []
         used = looked = 0
         self.tenants.look_at_retries()
         self._failed = None
@@ -162,7 +178,7 @@ class FairFlow(KeyedFlow):
                 tenant = self.tenants.next()
                 if tenant is None:
                     break
-                found = self._again_of(tenant, holder, find, stamp_us)
+                found = self._again_of(tenant, holder, find, fetch.stamp_us)
                 if found is None:
                     found, passed = self._fresh_of(tenant, holder, find, looks - looked)
                     looked += passed
@@ -180,7 +196,8 @@ class FairFlow(KeyedFlow):
         finally:
             self.key_queues.ready.extend(self._blocked)
             self._blocked.clear()
-        return picked, used, looked
+        fetch.count_looks(looked)
+        return picked, used
 
     def _sort(self, find: Find) -> None:
         """Move released records and ready key queues into their tenants' queues."""
@@ -211,10 +228,15 @@ class FairFlow(KeyedFlow):
             if row.width <= 1 or self.limits.has_slot(tenant_of_queue(row.queue_id) or row.tenant)
         ]
 
-    def pick_retry(
-        self, find: Find, holder: Holder, lease: int, stamp_us: int, rivals: Sequence[Flow]
-    ) -> tuple[int, Columns] | None:
+    def pick_failed(self, fetch: Fetch, offset: int) -> Pick:
+        self.limits.set_time(fetch.now)
+        self.meet(fetch.columns(offset), offset)
+        return super().pick_failed(fetch, offset)
+
+    def pick_retry(self, fetch: Fetch, rivals: Sequence[Flow]) -> Pick | None:
         """Lease the next tenant's retry. It shares the tenant's limits with first attempts in ``rivals``."""
+        find, holder, lease, stamp_us = fetch.columns, fetch.holder, fetch.lease, fetch.stamp_us
+        self.limits.set_time(fetch.now)
         while (due := self.retrying.next_due(stamp_us)) is not None:
             row = self.retrying.get(due)
             assert row is not None, "what is due has a row"

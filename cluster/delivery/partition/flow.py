@@ -9,9 +9,11 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
+from typing import ClassVar
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.partition.fetch import Fetch, Pick
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, Refused, in_delivery_order, missing
 from holdfast.cluster.delivery.partition.outcomes import Charged, Nacked, Outcome, expired
@@ -36,6 +38,28 @@ Find = Callable[[int], Columns]
 class Flow(FlowRows):
     """Tracks one partition of a group; ``open_flow`` picks the subclass for the group's ordering."""
 
+    #: If true, only the partition's owner gets its records, and handles them one call at a time.
+    is_serial: ClassVar[bool] = False
+    #: Members hold these records, whose keys are still in the archive; see ``learn_keys``.
+    unknown_keys: Collection[int] = ()
+
+    # -- choosing records ---------------------------------------------------
+
+    @abstractmethod
+    def send_first_attempts(self, fetch: Fetch) -> None:
+        """Lease and pack records that have not failed, as many as the fetch takes."""
+
+    @property
+    def hides_suspects(self) -> bool:
+        """Tell whether a suspect may lie ahead of the cursor, as it can under a new leader."""
+        return self.cursor < self.retrying.top
+
+    def pass_begun(self, fetch: Fetch) -> None:
+        """Move the cursor past settled, leased and failed records, if the flow ``hides_suspects``."""
+
+    def learn_keys(self, find: Find, start_offset: int) -> None:
+        """Read the keys of ``unknown_keys``; flows without key queues do nothing."""
+
     def due_us(self, offset: int | None) -> int:
         """Return when a failed record is due, or ``NEVER_US`` for any other offset."""
         return NEVER_US if offset is None or (row := self.retrying.get(offset)) is None else row.due_us
@@ -44,14 +68,15 @@ class Flow(FlowRows):
         """Return the due time of the next retry; it lies after ``stamp_us`` if none is due yet."""
         return self.due_us(self.retrying.next_due(stamp_us))
 
-    def pick_retry(
-        self, find: Find, holder: Holder, lease: int, stamp_us: int, rivals: Sequence[Flow]
-    ) -> tuple[int, Columns] | None:
-        """Lease the next due retry that is no suspect, and return its offset and its batch."""
-        if (offset := self._next_retry(holder, stamp_us)) is None:
-            return None
-        columns = find(offset)
-        self.hand_out(offset, holder, lease)
+    def pick_retry(self, fetch: Fetch, rivals: Sequence[Flow]) -> Pick | None:
+        """Lease the next due retry that is no suspect. ``rivals`` are flows whose first attempts wait."""
+        offset = self._next_retry(fetch.holder, fetch.stamp_us)
+        return None if offset is None else self.pick_failed(fetch, offset)
+
+    def pick_failed(self, fetch: Fetch, offset: int) -> Pick:
+        """Lease a certain failed record that is due."""
+        columns = fetch.columns(offset)
+        self.hand_out(offset, fetch.holder, fetch.lease)
         return offset, columns
 
     def may_retry(self, offset: int, holder: Holder, stamp_us: int) -> bool:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
-from itertools import repeat
+from collections.abc import Iterable, Iterator
+from itertools import islice, repeat
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.fetch import Fetch, Pick
+from holdfast.cluster.delivery.partition.flow import Find, Flow
 from holdfast.cluster.delivery.partition.key_queues import KeyQueues
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, RecordLeases
 from holdfast.cluster.delivery.partition.outcomes import Outcome
@@ -42,6 +43,55 @@ class KeyedFlow(Flow):
 
     # -- handing out --------------------------------------------------------
 
+    def send_first_attempts(self, fetch: Fetch) -> None:
+        """Lease and pack records whose keys are free. If a read fails, the records before it are sent."""
+        picks: list[Pick] = []
+        try:
+            self._pick_first_attempts(fetch, picks)
+        except (DamagedRowError, NotLoadedError):
+            if not picks:
+                raise
+        if picks:
+            fetch.send(picks)
+
+    def _pick_first_attempts(self, fetch: Fetch, picks: list[Pick]) -> None:
+        """Pick released records and the heads of ready key queues, and then unread records."""
+        used = 0 if self.next_ready() is None else self._pick_ready(fetch, picks)
+        used = self._add_runs(fetch, picks, 0, used)
+        ready = len(picks)
+        while fetch.fits(len(picks), used) and (unread := fetch.next_unread()):
+            at, most = self.cursor, fetch.holder.credits - len(picks)
+            offsets, size = self.pick(*unread, fetch.holder, fetch.lease, most, fetch.bytes_left - used)
+            picks += zip(offsets, repeat(unread[0]))
+            used += size
+            fetch.count_looks(self.cursor - at - len(offsets))
+        self._add_runs(fetch, picks, ready, used)
+
+    def _add_runs(self, fetch: Fetch, picks: list[Pick], start: int, used: int) -> int:
+        """Pick the records that wait behind ``picks[start:]``, and return the bytes of all picks."""
+        backlogs = self._backlogs(offset for offset, _ in picks[start:]) if fetch.holder.key_runs else []
+        if backlogs:
+            fetch.note_backlog()
+        for queue_id in backlogs if fetch.longest_run > 1 else ():
+            run = self.extend_run(queue_id, fetch.columns, fetch.holder, fetch.lease)
+            run = islice(run, fetch.longest_run - 1)
+            while fetch.fits(len(picks), used) and (pick := next(run, None)):
+                picks.append(pick)
+                used += pick[1].size_of(pick[0] - pick[1].base)
+        return used
+
+    def pass_begun(self, fetch: Fetch) -> None:
+        while self.has_begun(at := self.cursor) and at < min(self.retrying.top, fetch.end):
+            if fetch.looks_left <= 0:
+                break
+            columns = fetch.columns(at)
+            self._pass(fetch, columns, min(self.window.next_open(at + 1), columns.end))
+            fetch.count_looks(1)
+
+    def _pass(self, fetch: Fetch, columns: Columns, stop: int) -> None:
+        """Advance the cursor to ``stop``, past records that have all begun."""
+        self.pick(columns, stop, fetch.holder, fetch.lease, 1, 1)
+
     def next_ready(self) -> int | None:
         """Return a released or deferred record that may be delivered now, or None."""
         while self.returned:
@@ -56,20 +106,10 @@ class KeyedFlow(Flow):
             self.open_queue(key_queues.ready.popleft())  # Retention removed the queue's first record.
         return None
 
-    def pick_ready(
-        self, find: Callable[[int], Columns], holder: Holder, lease: int, most: int, room: int
-    ) -> tuple[list[tuple[int, Columns]], int]:
-        """Lease the records that ``next_ready`` finds, one after the other.
-
-        Args:
-            find: the batch that holds a record; it may raise.
-            most, room: see ``pick``.
-
-        Returns:
-            Each record with its batch, and their bytes.
-        """
+    def _pick_ready(self, fetch: Fetch, picked: list[Pick]) -> int:
+        """Lease the records that ``next_ready`` finds into an empty list, and return their bytes."""
+        holder, lease, most, room = fetch.holder, fetch.lease, fetch.holder.credits, fetch.bytes_left
         key_queues, held = self.key_queues, self.leases.held
-        picked: list[tuple[int, Columns]] = []
         used = 0
         columns: Columns | None = None
         may_block, blocked = self.unstored.may_block(holder), list[int]()
@@ -82,7 +122,7 @@ class KeyedFlow(Flow):
                 continue
             if columns is None or not columns.base <= offset < columns.end:
                 try:
-                    columns = find(offset)
+                    columns = fetch.columns(offset)
                 except (DamagedRowError, NotLoadedError):
                     if not picked:
                         key_queues.ready.extendleft(reversed(blocked))
@@ -99,16 +139,14 @@ class KeyedFlow(Flow):
             used += columns.size_of(offset - columns.base)
         key_queues.ready.extendleft(reversed(blocked))
         holder.in_flight += len(picked)
-        return picked, used
+        return used
 
-    def backlogs(self, offsets: Iterable[int]) -> list[int]:
+    def _backlogs(self, offsets: Iterable[int]) -> list[int]:
         """Return the ids of the queues in which records wait behind these leased first attempts."""
         held, queues = self.leases.held, self.key_queues.queues
         return [held[at][2] for at in offsets if queues.get(held[at][2]) and at not in self.retrying]
 
-    def extend_run(
-        self, queue_id: int, find: Callable[[int], Columns], holder: Holder, lease: int
-    ) -> Iterator[tuple[int, Columns]]:
+    def extend_run(self, queue_id: int, find: Find, holder: Holder, lease: int) -> Iterator[Pick]:
         """Lease a key's next first attempts as the caller iterates. ``lease`` must hold the key already."""
         columns: Columns | None = None
         while (queue := self.key_queues.queues[queue_id]) and not self.has_begun(offset := queue[0]):
@@ -122,7 +160,7 @@ class KeyedFlow(Flow):
         """Return the key queue id of a record that is about to be leased."""
         return columns.queue_ids[offset - columns.base]
 
-    def learn_keys(self, find: Callable[[int], Columns], start_offset: int) -> None:
+    def learn_keys(self, find: Find, start_offset: int) -> None:
         """Hold the queues of the records in ``unknown_keys``. If ``find`` raises, another call continues."""
         for offset in sorted(self.unknown_keys):
             if (it := self.leases.at(offset)) and not it.queue_id and offset >= start_offset:

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.fetch import Fetch
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
-from holdfast.cluster.delivery.partition.leases import Holder, Lease, RunLeases
+from holdfast.cluster.delivery.partition.leases import Holder, Lease
 from holdfast.cluster.delivery.partition.outcomes import Nacked, Run, Single
 from holdfast.cluster.delivery.partition.retrying import Retry
+from holdfast.cluster.delivery.partition.run_flow import RunFlow
 from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
 from holdfast.cluster.group_definition import Definition
 from holdfast.common.offset_runs import Range
@@ -19,20 +20,34 @@ from holdfast.v1 import bus_pb2
 _LAST = (1 << 63) - 1
 
 
-class OrderedFlow(Flow):
+class OrderedFlow(RunFlow):
     """Tracks a partition with ``ordering=partition``.
 
     No record is ever skipped: the cursor goes back to a record that fails, and all leases behind that record
     become void. Below the cursor every unsettled record is leased.
     """
 
-    leases: RunLeases
+    is_serial = True
 
     def __init__(self, key: PartitionKey, topic: str, definition: Definition) -> None:
-        self.leases = RunLeases()
         #: While the leader checks claims, every record below this offset is known to be settled or leased.
         self._held_below = 0
         super().__init__(key, topic, definition)
+
+    def send_first_attempts(self, fetch: Fetch) -> None:
+        """Lease and pack the run at the cursor."""
+        if fetch.has_retries:
+            return
+        front, share = self.front(fetch.holder, fetch.stamp_us), fetch.holder.share
+        # Send no records behind a retry that is in flight, because they would use credits that other
+        # partitions need.
+        if isinstance(front, Run) and not (share.is_handler and (self.key, self.window.floor) in share.held):
+            fetch.send_run(front)
+
+    @property
+    def hides_suspects(self) -> bool:
+        """Return False, because only the record at the cursor can be sent."""
+        return False
 
     def front(self, holder: Holder, stamp_us: int) -> Run | Single | None:
         """Return the records that the owner may be sent next; None if the first one waits or is parked.
@@ -60,15 +75,6 @@ class OrderedFlow(Flow):
             self._dying.append(offset)
             return None
         return Single(offset) if row.is_due(stamp_us) else None
-
-    def _stop(self, offset: int) -> int | None:
-        """Return where a run from ``offset`` must end: at the next settled, failed or leased record."""
-        found = (
-            self.window.next_settled(offset),
-            self.retrying.next_from(offset),
-            self.leases.next_from(offset),
-        )
-        return min((at for at in found if at is not None), default=None)
 
     def hand_out_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
         """Lease the run that ``front`` returned, or its first part, to ``holder``."""

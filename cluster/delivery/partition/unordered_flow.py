@@ -5,25 +5,58 @@ from __future__ import annotations
 from collections import deque
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.partition.flow import Flow
-from holdfast.cluster.delivery.partition.leases import Holder, Lease, RunLeases
+from holdfast.cluster.delivery.partition.fetch import Fetch, Pick
+from holdfast.cluster.delivery.partition.leases import Holder, Lease
 from holdfast.cluster.delivery.partition.outcomes import Run
+from holdfast.cluster.delivery.partition.run_flow import RunFlow
 from holdfast.cluster.group_definition import Definition
 from holdfast.common.offset_runs import Range
+from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.damage import DamagedRowError
+
+#: Ranges of released records that are shorter than this are combined into one sparse batch.
+_SHORT_RUN = 64
 
 
-class UnorderedFlow(Flow):
+class UnorderedFlow(RunFlow):
     """Tracks a partition with ``ordering=none``."""
 
-    leases: RunLeases
-
     def __init__(self, key: PartitionKey, topic: str, definition: Definition) -> None:
-        self.leases = RunLeases()
         #: Ranges that were released without a failure; records settled since then are skipped.
         self.returned: deque[Range] = deque()
         super().__init__(key, topic, definition)
 
-    def front(self) -> Run:
+    def send_first_attempts(self, fetch: Fetch) -> None:
+        """Lease and pack short runs of released records, or else one long or unread run."""
+        picks: list[Pick] = []
+        try:
+            self._pick_returned(fetch, picks)
+        except (DamagedRowError, NotLoadedError):
+            if not picks:
+                raise
+        if picks:
+            fetch.send(picks)
+        elif not fetch.has_retries:
+            fetch.send_run(self.front(fetch.holder, fetch.stamp_us))
+        elif self.front(fetch.holder, fetch.stamp_us).first < fetch.end:
+            fetch.note_more()
+
+    def _pick_returned(self, fetch: Fetch, picks: list[Pick]) -> None:
+        holder, used = fetch.holder, 0
+        while self.returned and fetch.fits(len(picks), used):
+            run = self.front(holder, fetch.stamp_us)
+            if run.fresh or run.stop is None or run.stop - run.first >= _SHORT_RUN:
+                break
+            end = min(run.stop, run.first + holder.credits - len(picks))
+            found = [(offset, fetch.columns(offset)) for offset in range(run.first, end)]
+            self.hand_out_run(run.first, end, holder, fetch.lease)
+            picks += found
+            used += sum(columns.size_of(offset - columns.base) for offset, columns in found)
+
+    def pass_begun(self, fetch: Fetch) -> None:
+        self.front(fetch.holder, fetch.stamp_us)
+
+    def front(self, holder: Holder, stamp_us: int) -> Run:
         """Return the next run to deliver, retries aside: released records, or else those at the cursor."""
         while self.returned:
             low, end = self.returned[0]
@@ -46,15 +79,6 @@ class UnorderedFlow(Flow):
                 self._arm(offset)
             else:
                 return Run(offset, self._stop(offset))
-
-    def _stop(self, offset: int) -> int | None:
-        """Return where a run from ``offset`` must end: at the next settled, failed or leased record."""
-        found = (
-            self.window.next_settled(offset),
-            self.retrying.next_from(offset),
-            self.leases.next_from(offset),
-        )
-        return min((at for at in found if at is not None), default=None)
 
     def hand_out_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
         """Lease the run that ``front`` returned, or its first part, to ``holder``."""

@@ -1,0 +1,67 @@
+"""Describes what a fetch needs from its group."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
+from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.flow_events import FlowEvent
+from holdfast.cluster.delivery.partition.leases import Holder
+from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.cluster.group_definition import Definition
+from holdfast.storage.partitions import PartitionState
+from holdfast.storage.port import Reader
+
+
+class Skips(Protocol):
+    """Describes how a group skips records; see ``group/skipping.py``."""
+
+    def judges(self, flow: Flow, state: PartitionState) -> bool:
+        """Tell whether the group may skip unread records, so that each must first be checked (judged)."""
+        ...
+
+    def pass_removed(self, reader: Reader, flow: Flow, state: PartitionState, now: float) -> bool:
+        """Settle the records that were removed behind the cursor, and tell whether there were any."""
+        ...
+
+    def judge_next(self, reader: Reader, flow: Flow, now: float) -> int | None:
+        """Raise ``flow.judged`` within the batch at the cursor, and return the cost.
+
+        Return 0 if judging must wait for a reload of the group, and None if it must wait for the budget.
+        """
+        ...
+
+
+class Delivering(Protocol):
+    """Describes the parts of a group that the scheduler uses."""
+
+    @property
+    def search(self) -> SuspectSearch:
+        """Return the state of the search for a record that kills members."""
+        ...
+
+    @property
+    def definition(self) -> Definition: ...
+
+    @property
+    def settings(self) -> DeliverySettings: ...
+
+    @property
+    def skips(self) -> Skips:
+        """Return the object that settles the records that are not to be delivered."""
+        ...
+
+    @property
+    def busy_flows(self) -> Sequence[Flow]:
+        """Return the flows of all members; idle flows may be left out."""
+        ...
+
+    def flows_of(self, holder: Holder) -> Sequence[Flow]:
+        """Return the flows that may serve a member now, in a stable order; idle flows may be left out."""
+        ...
+
+    def queue_event(self, event: FlowEvent) -> None:
+        """Queue an event for later. It comes during a fetch, so flows and members must not change."""
+        ...
