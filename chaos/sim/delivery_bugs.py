@@ -47,6 +47,7 @@ from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder, Lease
+from holdfast.cluster.delivery.partition.limiter import Limiter
 from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.cluster.delivery.partition.tenant_leases import TenantLeases
@@ -243,14 +244,14 @@ def _behind_a_silence() -> AbstractContextManager[None]:
 def _limit_by_worker() -> AbstractContextManager[None]:
     """Each worker counts its own records of a tenant."""
     pick_stock, add_stock, end_stock = FairFlow.pick_in_turn, TenantLeases.add_of, TenantLeases.count_ended
-    has: WeakKeyDictionary[TenantLimits, Counter[tuple[Holder | None, int]]] = WeakKeyDictionary()
+    has: WeakKeyDictionary[Limiter, Counter[tuple[Holder | None, int]]] = WeakKeyDictionary()
     asks: Holder | None = None
 
     def pick_in_turn(self: FairFlow, fetch: Fetch, *rest: int) -> Any:
         nonlocal asks
         asks = fetch.holder
         for tenant in self.limits.waiting:
-            self.limits.wake(tenant)
+            self.limits.resume(tenant)
         try:
             return pick_stock(self, fetch, *rest)
         finally:
@@ -260,21 +261,22 @@ def _limit_by_worker() -> AbstractContextManager[None]:
         self: TenantLeases, tenant: int, holder: Holder, offset: int, lease: int, queue_id: int
     ) -> None:
         add_stock(self, tenant, holder, offset, lease, queue_id)
-        has.setdefault(self.limits, Counter())[holder, tenant] += 1
+        has.setdefault(self.limiter, Counter())[holder, tenant] += 1
 
     def end(self: TenantLeases, lease: Lease) -> Lease:
         ended = end_stock(self, lease)
-        has[self.limits][lease.holder, ended.tenant] -= 1
+        has[self.limiter][lease.holder, ended.tenant] -= 1
         return ended
 
-    def has_slot(self: TenantLimits, tenant: int) -> bool:
-        return not self.concurrency or has.setdefault(self, Counter())[asks, tenant] < self.concurrency
+    def allows(self: TenantLimits, tenant: int) -> bool:
+        most = self.limiter.concurrency
+        return not most or has.setdefault(self.limiter, Counter())[asks, tenant] < most
 
     return together(
         replaced(FairFlow, "pick_in_turn", pick_in_turn),
         replaced(TenantLeases, "add_of", add_of),
         replaced(TenantLeases, "count_ended", end),
-        replaced(TenantLimits, "has_slot", has_slot),
+        replaced(TenantLimits, "allows", allows),
     )
 
 

@@ -9,7 +9,7 @@ from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.cluster.delivery.group import loading
-from holdfast.cluster.delivery.group.replaying import Replaying
+from holdfast.cluster.delivery.group.limits import GroupLimits
 from holdfast.cluster.delivery.log import group_rows, replay_windows
 from holdfast.cluster.delivery.log.group_rows import GroupRows
 from holdfast.cluster.names import replay_of
@@ -85,7 +85,7 @@ PLANTED = (
     Planted(
         "replay_ignores_rate",
         "sent records do not count against the rate",
-        lambda: replaced(Replaying, "sent", lambda self, records: None),
+        lambda: replaced(GroupLimits, "sent", lambda self, session, fetched: None),
     ),
     Planted("replay_begins_again", "a new leader begins a replay again, and the log lets it", _begins_again),
 )

@@ -722,7 +722,7 @@ class LetGo(_message.Message):
     def __init__(self, slots: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("batches", "records", "lease", "sparse", "settled", "committed", "ack_interval_ms", "has_backlog", "is_suspect", "follows_loss")
+    __slots__ = ("batches", "records", "lease", "sparse", "settled", "committed", "ack_interval_ms", "has_backlog", "is_suspect", "follows_loss", "goes_first")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
@@ -733,6 +733,7 @@ class Delivery(_message.Message):
     HAS_BACKLOG_FIELD_NUMBER: _ClassVar[int]
     IS_SUSPECT_FIELD_NUMBER: _ClassVar[int]
     FOLLOWS_LOSS_FIELD_NUMBER: _ClassVar[int]
+    GOES_FIRST_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedCompositeFieldContainer[_records_pb2.StoredBatch]
     records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
     lease: int
@@ -743,7 +744,8 @@ class Delivery(_message.Message):
     has_backlog: bool
     is_suspect: bool
     follows_loss: bool
-    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., lease: _Optional[int] = ..., sparse: _Optional[_Iterable[_Union[SparseBatch, _Mapping]]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., ack_interval_ms: _Optional[int] = ..., has_backlog: bool = ..., is_suspect: bool = ..., follows_loss: bool = ...) -> None: ...
+    goes_first: bool
+    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., lease: _Optional[int] = ..., sparse: _Optional[_Iterable[_Union[SparseBatch, _Mapping]]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., ack_interval_ms: _Optional[int] = ..., has_backlog: bool = ..., is_suspect: bool = ..., follows_loss: bool = ..., goes_first: bool = ...) -> None: ...
 
 class SparseBatch(_message.Message):
     __slots__ = ("slot", "base", "runs", "append_time_us", "append_time_deltas_us", "attempts", "batch")

@@ -237,7 +237,7 @@ class OneGroup:
         self.flows: dict[int, Flow] = {}
         self.owners: dict[int, Holder] = {}
         self.effects: list[FlowEvent] = []
-        self.limits = TenantLimits(definition)
+        self.limits = TenantLimits.of(definition)
 
     def open(self, log: Log, partition: int) -> Flow:
         flow = open_flow((TOPIC, partition), "t", self.definition, self.limits)
@@ -335,6 +335,7 @@ class ScheduledGroup:
 
     def fetched(self, holder: Holder, room: int = ROOM) -> Fetched | None:
         with self.log.store.read() as reader:
+            self.group.limits.limiter.advance(self.now)
             return next_delivery(reader, self.group, holder, self.cache, room, self.now, self.stamp_us)
 
     def offsets(self, holder: Holder, room: int = ROOM) -> list[int]:

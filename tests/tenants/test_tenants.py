@@ -63,7 +63,6 @@ def test_ten_a_second():
     sent = []
     for tenth in range(21):
         w.now = 100 + tenth / 10 + 1e-6
-        w.flow.limits.tick(w.now)
         sent += w.offsets(member)
     assert sent == [at for n in range(21) for at in (n, 100 + n)]
 
@@ -81,11 +80,11 @@ def test_another_tenant_in_every_record(monkeypatch):
         sent = w.offsets(member)
         assert sent
         assert len(flow.tenants.known) <= 100
-        assert len(flow.limits._history.due) <= 51
+        assert len(flow.limits.limiter._history.due) <= 51
         seen += sent
         flow.settle(member, 0, [(offset, offset + 1) for offset in sent])
     assert seen == list(range(len(names)))
-    assert (w.offsets(member), flow.limits.out, flow.limits.waiting) == ([], {}, [])
+    assert (w.offsets(member), flow.limits.limiter.held, flow.limits.waiting) == ([], {}, [])
     assert not flow.tenants.known
 
 

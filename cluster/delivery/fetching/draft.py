@@ -73,6 +73,7 @@ class Draft:
         self.retries.setdefault(flow, []).append(pick)
         self.room -= columns.row.length if self.holder.whole_only else columns.size_of(offset - columns.base)
         self.holder.credits -= 1
+        self.fetched.retries += 1
 
     def pack(self, flow: Flow, picks: list[Pick]) -> None:
         """Add leased records of a flow to the delivery, together with the flow's retries."""

@@ -50,6 +50,8 @@ class Fetched:
     whole: list[tuple[Flow, list[Slice]]] = field(default_factory=list)
     sparse: list[Picked] = field(default_factory=list)
     records: int = 0
+    #: This many of the records have failed before.
+    retries: int = 0
     bytes: int = 0
     #: An at-most-once delivery settles these ranges, and is sent only after the log has stored that.
     spent: list[tuple[Flow, Range]] = field(default_factory=list)
@@ -58,6 +60,8 @@ class Fetched:
     #: More records are queued for a key that is in this delivery.
     has_backlog: bool = False
     is_suspect: bool = False
+    #: These replayed records hold their tenants' slots, so they must not wait behind live records.
+    goes_first: bool = False
 
     @property
     def follows_loss(self) -> bool:

@@ -22,8 +22,7 @@ class FlowReader:
 
     def __init__(self, draft: Draft, flow: Flow, state: PartitionState) -> None:
         self.draft, self.flow = draft, flow
-        self.holder, self.lease = draft.holder, draft.lease
-        self.now, self.stamp_us = draft.now, draft.stamp_us
+        self.holder, self.lease, self.stamp_us = draft.holder, draft.lease, draft.stamp_us
         self.end = min(state.next_offset, flow.stop)
         self.is_judging = draft.group.skips.judges(flow, state)
 
@@ -67,7 +66,7 @@ class FlowReader:
     def judge(self) -> bool:
         """Decide which records at the cursor are skipped; return False if that has to wait."""
         draft = self.draft
-        cost = draft.group.skips.judge_next(draft.reader, self.flow, self.now)
+        cost = draft.group.skips.judge_next(draft.reader, self.flow, draft.now)
         if cost is None:
             draft.fetched.needs_budget, draft.looks_left = True, 0
             return False

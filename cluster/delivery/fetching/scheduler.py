@@ -18,6 +18,7 @@ from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
+from holdfast.cluster.delivery.partition.limiter import UNLIMITED
 from holdfast.cluster.group_definition import Ordering
 from holdfast.common.offset_runs import Range
 from holdfast.storage import partitions
@@ -49,6 +50,7 @@ def next_delivery(
     room: int,
     now: float,
     stamp_us: int,
+    retries_first: int = UNLIMITED,
 ) -> Fetched | None:
     """Choose the next records for ``holder``, and lease them to it.
 
@@ -62,6 +64,7 @@ def next_delivery(
         room: the message's limit in bytes. The first record or batch is sent even if it is larger.
         now: monotonic seconds.
         stamp_us: the time by the log's clock, with which due times are compared.
+        retries_first: at most this many retries go before first attempts.
 
     Returns:
         None if there is nothing to send until a record is appended, settled, given back or due, credits come,
@@ -115,7 +118,7 @@ def next_delivery(
         holder.credits -= withheld
         holder.share.has_left_some |= is_limited
         try:
-            fetched = hand_out.from_all(flows)
+            fetched = hand_out.from_all(flows, retries_first)
         finally:
             holder.credits += withheld
     if fetched is None and rests and not holder.in_flight:

@@ -91,12 +91,14 @@ class Selection:
 
     # -- retries and first attempts -----------------------------------------
 
-    def from_all(self, flows: Sequence[Flow]) -> Fetched | None:
+    def from_all(self, flows: Sequence[Flow], retries_first: int) -> Fetched | None:
         """Lease retries up to their share of the member, then first attempts, then further retries."""
         draft, holder, share = self._draft, self._holder, self._holder.share
         failing = [flow for flow in flows if len(flow.retrying)]
         if failing:
-            self._lease_retries(failing, share.owed(holder.in_flight, holder.credits), flows)
+            self._lease_retries(
+                failing, min(share.owed(holder.in_flight, holder.credits), retries_first), flows
+            )
         self._lease_first_attempts(flows)
         if failing and not draft.has_more and holder.linger_until is None and draft.looks_left > 0:
             # A delivery has only one part for each flow, so flows that are already packed wait for the next
@@ -166,7 +168,7 @@ class Selection:
         for at in (*range(turn, len(flows)), *range(turn)):
             if holder.credits <= 0 or draft.bytes_left <= 0 or draft.looks_left <= 0:
                 break
-            holder.turn, judged, withheld = at, flows[at].judged, 0
+            judged, credits, withheld = flows[at].judged, holder.credits, 0
             try:
                 if fetch := open_fetch(draft, flows[at]):
                     withheld = self._withhold(flows[at])
@@ -176,11 +178,15 @@ class Selection:
             except DamagedRowError:
                 if draft.is_empty:
                     raise
+                holder.turn = at
                 break  # The intact records are sent first, and the next fetch raises the error.
             finally:
                 holder.credits += withheld
-            # A flow that got no time for its filter goes first in the next fetch, or it might starve.
-            if not draft.fetched.needs_budget or flows[at].judged > judged:
+            if draft.fetched.needs_budget and flows[at].judged <= judged:
+                holder.turn = at  # A flow that got no time for its filter goes first, or it might starve.
+            elif holder.credits < credits or draft.looks_left <= 0:
+                # Only a flow that was served passes the turn on. Otherwise the same flow would always come
+                # first, and take all that a tenant's limit allows.
                 holder.turn = at + 1
 
     def _lease_from(self, fetch: FlowFetch) -> None:

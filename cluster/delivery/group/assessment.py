@@ -174,7 +174,7 @@ def _readers(group: LiveGroup, topic: str) -> Iterator[Session]:
 
 def _is_held_back(group: LiveGroup, topic: str, now: float) -> bool:
     """Tell whether a topic's records wait on purpose: for a limit, or because their readers have paused."""
-    if group.sending.rate_limit.is_used_up(now) and any(it.accepts_records for it in _readers(group, topic)):
+    if group.sending.limits.is_used_up(now) and any(it.accepts_records for it in _readers(group, topic)):
         return True
     if group.state.partitions.limits.waiting and any(
         it.accepts_records and it.holder.takes for it in _readers(group, topic)

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Protocol
 
+from holdfast.cluster.delivery.group.shared_limits import SharedLimits
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.partition.rates import RateHistory
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter
@@ -104,7 +104,7 @@ class GroupContext:
         damaged: called when a row that a group needs is unreadable on this node.
         readers: names of the groups that read a partition; other threads look at its keys only.
         looks_at: when a group reads ahead next; see ``next_look``.
-        rates: how much of its ``rate_limit`` each group has used.
+        shared_limits: the limits of the groups in memory, by the name of the live group.
         budget: gives the budget for judging records. A broker gives its one budget; the default is a new one
             each time, for callers that have no event loop to share.
     """
@@ -122,7 +122,7 @@ class GroupContext:
     damaged: Callable[[DamagedRowError], None] = lambda _: None
     readers: dict[PartitionKey, dict[str, None]] = field(default_factory=dict)
     looks_at: float = 0.0
-    rates: RateHistory = field(default_factory=RateHistory)
+    shared_limits: dict[str, SharedLimits] = field(default_factory=dict)
     budget: Callable[[], Budget] = Budget
     request_chunk: RequestChunk = lambda _chunk, _wake: None
 

@@ -128,7 +128,7 @@ def _find_bottleneck(
     if unread is not None:
         found.bottleneck, found.place.topic = groups_pb2.BOTTLENECK_NO_MEMBERS, unread
         found.held_up = sum(each.records for each in partition_lags if each.topic == unread)
-    elif found.waiting and group.state.definition.rate_limit and group.sending.rate_limit.available(now) <= 0:
+    elif found.waiting and group.sending.limits.is_used_up(now):
         found.bottleneck = groups_pb2.BOTTLENECK_RATE_LIMIT
     elif found.waiting and behind:
         judge = _judge_owned if group.state.owned else _judge_shared

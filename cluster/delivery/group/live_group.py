@@ -127,9 +127,10 @@ class LiveGroup:
         return found._replace(in_flight=found.in_flight + self.transactions.in_flight)
 
     def forget(self) -> None:
-        """Remove all partitions before the group is dropped from memory."""
+        """Remove all partitions, and leave the shared limits, before the group is dropped from memory."""
         for key in list(self.state.partitions.by_key):
             self.state.remove(key)
+        self.sending.limits.close()
 
     # -- what the log says --------------------------------------------------
 
@@ -177,6 +178,7 @@ class LiveGroup:
         """Renew a member's leases; every message counts as a heartbeat."""
         session.renewed = now
         self.sending.spreading.note_free_slots(session)
+        self.sending.limits.note_free_slots(session)
         if session.silent:
             session.silent = False
             self.state.keep(session, keeps=session.hello.lets_go)
@@ -313,13 +315,8 @@ class LiveGroup:
         self.admission.tick(now)
         self.state.rebalance_due |= any(at <= now for at in self.state.rebalance.draining.values())
         self.progress.take_due(now)
-        replay = self.state.replay
-        if replay is not None and replay.wake_at is not None and replay.wake_at <= now:
-            replay.wake_at = None
-            self.sending.call()
-        self.sending.rate_limit.tick(now)
+        self.sending.limits.advance(now)
         if self.state.definition.fair_by:
-            self.state.partitions.limits.tick(now)
             self.look_ahead.tick(now)
         self.proposing.propose_due(now)
 
@@ -331,14 +328,8 @@ class LiveGroup:
             None if self.proposing.blocked else self.settling.due_at,
             self._backoff.until,
             self.progress.next_due(now),
-            None if self.state.replay is None else self.state.replay.wake_at,
-            self.sending.rate_limit.wake_at,
+            self.sending.limits.next_time(),
+            self.look_ahead.next_time(now),
+            (self.sending.limits.lasts_until() or None) if self.idle else None,
         ]
-        if self.state.definition.fair_by:
-            limits = self.state.partitions.limits
-            times += [
-                limits.next_time(),
-                self.look_ahead.next_time(now),
-                (limits.lasts_until() or None) if self.idle else None,
-            ]
         return min((at for at in times if at is not None), default=None)

@@ -338,8 +338,9 @@ class LiveGroups:
         for session in [each for each, its in self._of.items() if its is group]:
             del self._of[session], self._by_id[session.id]
             session.end(cut)
-        group.forget()
+        # The new group comes first, so that the shared limits stay.
         new = self.groups[group.name] = LiveGroup(group.name, self._context, now)
+        group.forget()
         new.await_outcomes(0, now)
         return new
 
@@ -487,7 +488,7 @@ class LiveGroups:
             self._unread[group.name] = group
         else:
             self._unread.pop(group.name, None)
-        if group.idle and group.state.partitions.limits.lasts_until() <= now:
+        if group.idle and group.sending.limits.lasts_until() <= now:
             group.forget()
             del self.groups[group.name]
             self._next.pop(group.name, None)

@@ -108,7 +108,7 @@ class Loading:
                     found = read_topics(reader, rows.definition)
                 except (UnknownTopicError, LimitExceededError) as error:
                     found = error
-                found = self._take_replay(reader, rows, found, now)
+                found = self._take_replay(reader, rows, found)
         self.wanted_at = None
         topics = {} if isinstance(found, HoldfastError) else found
         state.outdated = self._rebuild_reason(rows)
@@ -141,7 +141,7 @@ class Loading:
         state.rebalance_due = True
 
     def _take_replay(
-        self, reader: Reader, rows: GroupRows, topics: dict[int, TopicRow] | HoldfastError, now: float
+        self, reader: Reader, rows: GroupRows, topics: dict[int, TopicRow] | HoldfastError
     ) -> dict[int, TopicRow] | HoldfastError:
         """Load the replay that the group offers or serves, and return the topics that the group reads."""
         state, own = self.state, replay_of(self.state.name)
@@ -150,7 +150,7 @@ class Loading:
             self._notifications.offer(offer_of(reader, rows.replay, state.offer))
             return topics
         if state.replay is None:
-            state.replay = Replaying(replay, now)
+            state.replay = Replaying(replay)
             state.offer = bus_pb2.ReplayOffer(name=replay.name, id=replay.row.id)
         state.replay.follow(replay.row)
         self._settling.counts_handled = replay.row.counted
@@ -210,10 +210,7 @@ class Loading:
                 # happens only to an empty group whose old ordering was a default.
                 for key in list(state.partitions.by_key):
                     state.remove(key)
-            state.definition = rows.definition
-            state.partitions.limits.redefine(rows.definition)
-            for partition in state.partitions:
-                partition.flow.redefine(rows.definition)
+            state.redefine(rows.definition)
             self._admission.timeouts.redefined(now, rows.definition)
             state.reassign()
         first = state.members.empty

@@ -86,13 +86,13 @@ class GroupPartitions:
         limits: the limits of the group's tenants.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, limits: TenantLimits) -> None:
         self.by_key: dict[PartitionKey, GroupPartition] = {}
         self.busy: dict[PartitionKey, GroupPartition] = {}
         self._by_alias: dict[int, GroupPartition] = {}
         self._by_name: dict[tuple[str, int], GroupPartition] = {}
         self._last_alias = 0
-        self.limits = TenantLimits(Definition())
+        self.limits = limits
 
     def __iter__(self) -> Iterator[GroupPartition]:
         return iter(self.by_key.values())
@@ -139,12 +139,12 @@ class GroupPartitions:
         self.mark_busy(partition)
 
     def remove(self, key: PartitionKey) -> GroupPartition:
-        """Remove a partition, and drop the leases that members have in it."""
+        """Remove a partition, and drop its leases, which would keep counting against their tenants."""
         partition = self.by_key.pop(key)
         self.busy.pop(key, None)
         self._by_alias.pop(partition.alias, None)
         self._by_name.pop((partition.flow.topic, key[1]), None)
-        for holder in partition.holders():
+        for holder in {it.holder: None for it in partition.flow.leases}:
             partition.flow.leases.drop(holder)
         return partition
 

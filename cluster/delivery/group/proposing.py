@@ -84,8 +84,7 @@ class Proposing:
         A damaged row of the group, a member or a topic ends all streams: nothing can be decided without it.
         """
         state, backoff = self._state, self._backoff
-        if state.partitions.limits.freed:
-            self._wake_freed()
+        state.shared_limits.advance(now)
         try:
             backoff.tick(now)
             if self._loading.possible:
@@ -114,15 +113,6 @@ class Proposing:
             state.rebalance_due = True
             state.context.damaged(damage)
             self._admission.close(damage)
-
-    def _wake_freed(self) -> None:
-        """Wake members for the partitions in which a tenant is below its limit again."""
-        limits = self._state.partitions.limits
-        freed, limits.freed = limits.freed, {}
-        for key in freed:
-            partition = self._state.partitions.get(key)
-            if partition is not None:
-                self._notifications.wake(partition)
 
     def _propose(self, kind: Kind, framed: bytes, caller: object = None) -> None:
         self._state.context.propose(framed, Token(self._state, kind, caller))

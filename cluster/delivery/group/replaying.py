@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import math
-
 from holdfast.cluster.delivery.group.partitions import GroupPartitions
 from holdfast.cluster.delivery.group.replay_filter import ReplayFilter
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.partition.limiter import Limiter
+from holdfast.cluster.delivery.partition.rates import Rate
 from holdfast.cluster.state.replay_view import StoredReplay, find_replay, progress_of
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2, log_pb2
 
 #: This offer tells members that there is no replay to join.
 NO_OFFER = bus_pb2.ReplayOffer()
-
-#: A replay with a rate sends its records in steps of this many seconds, because each message costs the leader
-#: more than the records in it.
-_STEP_S = 0.1
-#: A replay that was held up may exceed its rate to make up for at most this many seconds.
-_CATCH_UP_S = 0.15
 
 
 def offer_of(reader: Reader, name: str, present: bus_pb2.ReplayOffer) -> bus_pb2.ReplayOffer:
@@ -42,17 +36,16 @@ class Replaying:
     Attributes:
         ends: for each topic id, the offset at which the window of each partition ends.
         with_gaps: the partitions whose windows leave out records that the live group had not settled.
-        wake_at: when the rate allows more records, or None if no member waits for that.
+        limiter: holds the replay to its own rate.
     """
 
-    def __init__(self, replay: StoredReplay, now: float) -> None:
+    def __init__(self, replay: StoredReplay) -> None:
         self.filter = ReplayFilter(replay.row.definition)
         self.ends = {window.topic_id: list(window.ends) for window in replay.row.windows}
         self.with_gaps = {(window.topic_id, n) for window in replay.row.windows for n in window.gaps}
         self._starts = {window.topic_id: list(window.starts) for window in replay.row.windows}
-        self.wake_at: float | None = None
-        self._paused, self._rate = replay.row.paused, replay.row.rate
-        self._tokens, self._filled_at = 1.0, now
+        self.is_paused = False
+        self.limiter = Limiter()
         self._open = [(topic, number) for topic, ends in self.ends.items() for number in range(len(ends))]
 
     def covers(self, key: PartitionKey, offset: int) -> bool:
@@ -63,28 +56,8 @@ class Replaying:
 
     def follow(self, row: log_pb2.ReplayRow) -> None:
         """Adopt the pause and the rate of the replay's row."""
-        self._paused, self._rate = row.paused, row.rate
-
-    def allowance(self, now: float) -> int | None:
-        """Return how many records may be sent now, or None for no limit. With 0, ``wake_at`` is set."""
-        if self._paused:
-            return 0
-        if not self._rate:
-            return None
-        step = max(self._rate * _STEP_S, 1.0)
-        saved = self._tokens + (now - self._filled_at) * self._rate
-        self._tokens = min(saved, step + max(self._rate * _CATCH_UP_S, 1.0))
-        self._filled_at = now
-        # The small margin prevents a loop in which a rounding error makes the timer fire just too early.
-        if self._tokens + 1e-6 >= step:
-            return math.floor(self._tokens + 1e-6)
-        self.wake_at = now + (step - self._tokens) / self._rate
-        return 0
-
-    def sent(self, records: int) -> None:
-        """Count records against the rate."""
-        if self._rate:
-            self._tokens -= records
+        self.is_paused = row.paused
+        self.limiter.redefine(Rate.of(row.rate))
 
     def is_done(self, partitions: GroupPartitions) -> bool:
         """Tell whether every window is durably settled and sent. Finished partitions are checked once."""

@@ -8,9 +8,9 @@ from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
+from holdfast.cluster.delivery.group.limits import GroupLimits
 from holdfast.cluster.delivery.group.notifications import Notifications
 from holdfast.cluster.delivery.group.progress import FlowProgress
-from holdfast.cluster.delivery.group.rate_limit import RateLimit
 from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.group.spreading import Spreading
 from holdfast.cluster.delivery.group.state import GroupState
@@ -36,7 +36,7 @@ class Sending:
 
     Attributes:
         search: tracks the suspects; the scheduler updates it.
-        rate_limit: holds the deliveries to the group's rate.
+        limits: holds the deliveries to the limits of the group and of its replay.
         skipping: settles the records that are not to be sent.
         spreading: limits a handler's prefetch while another handler has a free place.
         turns: which streams are woken for records that any member may have.
@@ -52,7 +52,7 @@ class Sending:
         self._notifications = notifications
         self.turns = Turns(state)
         self.spreading = Spreading()
-        self.rate_limit = RateLimit(state)
+        self.limits = GroupLimits(state, notifications, self.may_have)
         self.skipping = Skipping(state, settling)
         self._by_holder: dict[Holder, Session] = {}
         #: These streams are woken for every new record, instead of taking turns.
@@ -66,6 +66,7 @@ class Sending:
     def add(self, session: Session) -> None:
         """Register a stream for deliveries."""
         self._by_holder[session.holder] = session
+        self.limits.add(session)
         if not session.in_turn:
             self._always[session] = None
 
@@ -76,7 +77,7 @@ class Sending:
         self._by_holder.pop(session.holder, None)
         self._always.pop(session, None)
         self.spreading.remove(session)
-        self.rate_limit.waiting.pop(session, None)
+        self.limits.remove(session)
         self.turns.stop_waiting(session)
         self.turns.pass_on(session)
         for fetched in self._settled.pop(session, ()):
@@ -162,40 +163,45 @@ class Sending:
             owed = ready.pop(0)
             self._owe(owed, -1)
             return owed
-        replay = self._state.replay
-        allowed = None if replay is None else replay.allowance(now)
+        try:
+            return self._fetch(reader, session, room, now)
+        finally:
+            self.limits.end_turn(session, now)
+
+    def _allowance(self, session: Session, now: float) -> int:
+        """Return how many records a member may be sent now."""
+        wanted = session.holder.credits
         # Spreading needs to know a member's free slots, which the leader infers from leases. At-most-once
         # records have no leases, so they are not spread.
-        if allowed is None and not self._state.owned and self.definition.semantics != Semantics.AT_MOST_ONCE:
-            allowed = self.spreading.allowance(session, now)
+        is_spread = not self._state.owned and self.definition.semantics != Semantics.AT_MOST_ONCE
+        if is_spread and (free := self.spreading.allowance(session, now)) is not None:
+            wanted = min(wanted, free)
         if not session.accepts_records or self._state.gathering or session.assignment_due:
-            allowed = 0
-        if self.definition.rate_limit and allowed != 0:
-            allowed = min(self.rate_limit.allowance(session, now), allowed or session.holder.credits)
-        if allowed == 0:
+            return 0
+        return self.limits.allowance(session, wanted, now)
+
+    def _fetch(self, reader: Reader, session: Session, room: int, now: float) -> Fetched | None:
+        holder, context = session.holder, self._state.context
+        if not (allowed := self._allowance(session, now)):
             # Let the next waiting member fetch instead. This member is woken when it can get records again,
             # for example once it has received its assignment.
-            session.holder.linger_until = None
+            holder.linger_until = None
             self.turns.pass_on(session)
             return None
-        context = self._state.context
-        withheld = 0 if allowed is None else max(session.holder.credits - allowed, 0)
-        session.holder.credits -= withheld
+        withheld, retries_first = holder.credits - allowed, self.limits.retries_first(session)
+        holder.credits -= withheld
         try:
             fetched = next_delivery(
-                reader, self, session.holder, context.cache, room, now, context.stamp_us()
+                reader, self, holder, context.cache, room, now, context.stamp_us(), retries_first
             )
         except DamagedRowError:
             self.turns.pass_on(session)  # This member must wait for the batch's repair.
             raise
         finally:
-            session.holder.credits += withheld
+            holder.credits += withheld
             self._state.partitions.rest()
             self._take_flow_events(reader, now)
-        if fetched is not None and replay is not None:
-            replay.sent(fetched.records)
-        if fetched is not None and self.definition.rate_limit:
-            self.rate_limit.sent(fetched.records, now)
+        self.limits.sent(session, fetched)
         self._end_turn(session, fetched)
         if fetched is None or not fetched.spent:
             return fetched

@@ -8,13 +8,17 @@ from holdfast.cluster.delivery.group.context import GroupContext
 from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPartitions
 from holdfast.cluster.delivery.group.recent_calls import RecentCalls
 from holdfast.cluster.delivery.group.replaying import NO_OFFER, Replaying
+from holdfast.cluster.delivery.group.shared_limits import SharedLimits
 from holdfast.cluster.delivery.group.throughput import Throughput
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.unstored_rows import UnstoredRows
 from holdfast.cluster.delivery.membership.members import Members
 from holdfast.cluster.delivery.membership.rebalance import Rebalance
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.rates import Rate
+from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.group_definition import Definition, Ordering
+from holdfast.cluster.names import live_group
 from holdfast.common.feature_levels import STORED_TOPICS
 from holdfast.errors import HoldfastError
 from holdfast.storage.topics import TopicRow
@@ -59,7 +63,9 @@ class GroupState:
         self.missing: tuple[str, ...] = ()
         self.broken: HoldfastError | None = None
         self.gathering = False
-        self.partitions = GroupPartitions()
+        self.shared_limits = context.shared_limits.setdefault(live_group(name), SharedLimits())
+        tenants = TenantLimits(self.shared_limits.tenants, is_replay=live_group(name) != name)
+        self.partitions = GroupPartitions(tenants)
         self.members = Members(context.settings.rejoin, lambda: context.level() >= STORED_TOPICS.level)
         self.rebalance = Rebalance(name, self.members, context.settings.handover, self.read_by)
         self.rebalance_due = False
@@ -89,6 +95,14 @@ class GroupState:
         return tuple(
             filter(None, (self.definition.where, "" if self.replay is None else self.replay.filter.where))
         )
+
+    def redefine(self, definition: Definition) -> None:
+        """Adopt a definition, and apply its limits."""
+        self.definition = definition
+        self.shared_limits.whole.redefine(Rate.of(definition.rate_limit, definition.rate_limit_seconds))
+        self.partitions.limits.redefine(definition)
+        for partition in self.partitions:
+            partition.flow.redefine(definition)
 
     def warn_members(self, notice: bus_pb2.Notice) -> None:
         """Send a warning to all members, and keep it for the next call of ``Receive``."""

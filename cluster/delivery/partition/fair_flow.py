@@ -52,6 +52,7 @@ class FairFlow(KeyedFlow):
 
     def __init__(self, key: PartitionKey, topic: str, definition: Definition, limits: TenantLimits) -> None:
         self.limits = limits
+        self._limiter, self._claimant = limits.limiter, limits.claimant
         self.tenants = TenantQueues(key, limits)
         #: Due retries are queued here, so that tenants take turns within the share of time that retries get.
         self.due = TenantQueues(key, limits)
@@ -64,7 +65,7 @@ class FairFlow(KeyedFlow):
         #: The current pick skips these ready queues, which are kept for another holder; see ``UnstoredAcks``.
         self._blocked: list[int] = []
         super().__init__(key, topic, definition)
-        self.leases = TenantLeases(limits)
+        self.leases = TenantLeases(limits.limiter)
         self.key_queues = CountedKeyQueues()
 
     # -- reading ahead --------------------------------------------------------
@@ -141,7 +142,6 @@ class FairFlow(KeyedFlow):
 
     def _pick_first_attempts(self, fetch: Fetch, picks: list[Pick]) -> None:
         """Pick waiting records, one per tenant in turn, and read on when they run out."""
-        self.limits.set_time(fetch.now)
         used = 0
         while fetch.fits(len(picks), used) and fetch.looks_left > 0:
             found, size = self.pick_in_turn(fetch, fetch.holder.credits - len(picks), fetch.bytes_left - used)
@@ -186,7 +186,7 @@ class FairFlow(KeyedFlow):
                         continue
                 offset, columns, queue_id = found
                 self.leases.add_of(tenant.number, holder, offset, lease, queue_id)
-                self.limits.spend(tenant.number)
+                self._limiter.spend(tenant.number, self._claimant, 1)
                 self.tenants.served()
                 picked.append((offset, columns))
                 used += columns.size_of(offset - columns.base)
@@ -222,21 +222,22 @@ class FairFlow(KeyedFlow):
 
     def due_suspects(self, holder: Holder, stamp_us: int) -> list[tuple[int, Retry]]:
         """Return the next suspects. Those that run beside others wait for their tenant's concurrency."""
-        return [
-            (offset, row)
-            for offset, row in super().due_suspects(holder, stamp_us)
-            if row.width <= 1 or self.limits.has_slot(tenant_of_queue(row.queue_id) or row.tenant)
-        ]
+        found = []
+        for offset, row in super().due_suspects(holder, stamp_us):
+            tenant = tenant_of_queue(row.queue_id) or row.tenant
+            if row.width <= 1 or self._limiter.has_slot(tenant):
+                found.append((offset, row))
+            else:
+                self.limits.wait(tenant, self.due)
+        return found
 
     def pick_failed(self, fetch: Fetch, offset: int) -> Pick:
-        self.limits.set_time(fetch.now)
         self.meet(fetch.columns(offset), offset)
         return super().pick_failed(fetch, offset)
 
     def pick_retry(self, fetch: Fetch, rivals: Sequence[Flow]) -> Pick | None:
         """Lease the next tenant's retry. It shares the tenant's limits with first attempts in ``rivals``."""
         find, holder, lease, stamp_us = fetch.columns, fetch.holder, fetch.lease, fetch.stamp_us
-        self.limits.set_time(fetch.now)
         while (due := self.retrying.next_due(stamp_us)) is not None:
             row = self.retrying.get(due)
             assert row is not None, "what is due has a row"
@@ -248,11 +249,12 @@ class FairFlow(KeyedFlow):
                 break
             self.due.served()
             others = (it.tenants.known.get(tenant.number) for it in rivals if isinstance(it, FairFlow))
-            if any(it and it.in_turn for it in others) and self.limits.holds_retries(tenant.number):
+            is_contested = any(it and it.in_turn for it in others)
+            if is_contested and not self._limiter.retries_first(tenant.number, self._claimant):
                 continue
             if (found := self._again_of(tenant, holder, find, stamp_us, is_retry=True)) is not None:
                 self.leases.add_of(tenant.number, holder, found[0], lease, found[2])
-                self.limits.spend_on_retry(tenant.number)
+                self._limiter.spend(tenant.number, self._claimant, 0, 1)
                 return found[:2]
         return None
 
@@ -379,7 +381,7 @@ class FairFlow(KeyedFlow):
         """Lease a failed record again; it counts against its tenant's limits but does not wait for them."""
         tenant = self.leases.met.get(offset, NOBODY)
         super().hand_out(offset, holder, lease)
-        self.limits.spend(tenant)
+        self._limiter.spend(tenant, self._claimant, 0, 1)
 
     def hold(
         self,

@@ -21,8 +21,7 @@ class Fetch(Protocol):
     holder: Holder
     #: The lease number of the delivery.
     lease: int
-    #: The present in monotonic seconds, and by the log's clock.
-    now: float
+    #: The present by the log's clock.
     stamp_us: int
     #: The flow's log ends at this offset.
     end: int

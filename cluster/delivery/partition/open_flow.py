@@ -21,7 +21,7 @@ def open_flow(
         limits: the tenant limits that the group's partitions share. With None, the flow gets its own.
     """
     if definition.fair_by:
-        return FairFlow(key, topic, definition, limits or TenantLimits(definition))
+        return FairFlow(key, topic, definition, limits or TenantLimits.of(definition))
     if definition.ordering == Ordering.KEY:
         return KeyedFlow(key, topic, definition)
     if definition.ordering == Ordering.NONE:

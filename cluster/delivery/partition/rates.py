@@ -1,13 +1,13 @@
-"""Limits rates by the generic cell rate algorithm (GCRA, ITU-T I.371): one time for each tenant or group."""
+"""Limits rates by the generic cell rate algorithm (GCRA, ITU-T I.371): one time for each account."""
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+import math
 from itertools import islice
 from typing import NamedTuple
 
-#: At most this many rates are tracked. Beyond that, the least recently served tenant or group is forgotten,
-#: and can get one extra burst.
+#: At most this many accounts are tracked. Beyond that, the least recently served account is forgotten, and
+#: can get one extra burst.
 MOST_RATED = 100_000
 
 
@@ -18,29 +18,50 @@ class Rate(NamedTuple):
     burst: int
 
     @classmethod
-    def of(cls, records: int, seconds: int) -> Rate:
+    def of(cls, records: float, seconds: int = 1) -> Rate:
         """Return a rate whose burst is a tenth of a second's records, and at least one."""
-        return cls(seconds / records if records else 0.0, max(1, records // (10 * seconds)))
+        return cls(seconds / records if records else 0.0, max(1, int(records / (10 * seconds))))
+
+
+NO_RATE = Rate.of(0)
 
 
 class RateHistory:
-    """Tracks how much of its rate each tenant, or each group, has used."""
+    """Tracks how much of its rate each account has used.
+
+    Attributes:
+        lasts_until: from this time on, every account may have a whole burst again.
+    """
 
     def __init__(self) -> None:
-        #: This maps each name to the time from which it may have a whole burst again. The least recently
-        #: served name comes first.
-        self.due: dict[Hashable, float] = {}
+        #: This maps each account to the time from which it may have a whole burst again. The least recently
+        #: served account comes first.
+        self.due: dict[int, float] = {}
+        self.lasts_until = 0.0
 
-    def time_of(self, name: Hashable, rate: Rate, now: float, records: int = 1) -> float:
+    def time_of(self, account: int, rate: Rate, now: float, records: int = 1) -> float:
         """Return the time from which the rate allows this many records, up to a burst."""
-        return self.due.get(name, now) - (rate.burst - records) * rate.interval
+        return self.due.get(account, now) - (rate.burst - records) * rate.interval
 
-    def spend(self, name: Hashable, rate: Rate, now: float, records: int = 1) -> None:
+    def available(self, account: int, rate: Rate, now: float) -> int:
+        """Return how many records the rate allows now, which is negative while the account is in debt."""
+        # The small margin prevents a loop in which a rounding error makes the timer fire just too early.
+        spare = (now - self.time_of(account, rate, now) + 1e-7) / rate.interval
+        return min(math.floor(spare) + 1, rate.burst)
+
+    def spend(self, account: int, rate: Rate, now: float, records: int = 1) -> None:
         """Count delivered records."""
         due = self.due
-        due[name] = max(due.pop(name, now), now) + records * rate.interval
+        due[account] = until = max(due.pop(account, now), now) + records * rate.interval
+        self.lasts_until = max(self.lasts_until, until)
         # Each call adds at most one entry and evicts up to two, so expired entries cannot pile up.
         for oldest in list(islice(due, 2)):
             if due[oldest] > now and len(due) <= MOST_RATED:
                 break
             del due[oldest]
+
+    def change(self, old: Rate, new: Rate, now: float) -> None:
+        """Count each account's last record as if it was sent under the new rate, and forget earlier ones."""
+        used = self.due.items() if new.interval else ()
+        self.due = {account: min(due - old.interval, now) + new.interval for account, due in used}
+        self.lasts_until = max(self.due.values(), default=0.0)

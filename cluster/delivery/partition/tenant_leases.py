@@ -6,24 +6,24 @@ from collections.abc import Iterator
 
 from holdfast.cluster.delivery.log.keys import NOBODY, tenant_of_queue
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, RecordLeases
-from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
+from holdfast.cluster.delivery.partition.limiter import Limiter
 
 
 class TenantLeases(RecordLeases):
     """Stores leases record by record, with the tenant of each.
 
     Args:
-        limits: of the group.
+        limiter: of the group's tenants.
 
     Attributes:
         met: tenants of records that are about to be leased, by offset; a queue id of 0 names none.
     """
 
-    __slots__ = ("_tenants", "limits", "met")
+    __slots__ = ("_tenants", "limiter", "met")
 
-    def __init__(self, limits: TenantLimits) -> None:
+    def __init__(self, limiter: Limiter) -> None:
         super().__init__()
-        self.limits = limits
+        self.limiter = limiter
         self._tenants: dict[int, int] = {}
         self.met: dict[int, int] = {}
 
@@ -37,7 +37,7 @@ class TenantLeases(RecordLeases):
         """Lease an unleased record, and count it for ``tenant``."""
         super().add(holder, offset, lease, queue_id)
         self._tenants[offset] = tenant
-        self.limits.begin(tenant)
+        self.limiter.begin(tenant)
 
     def take(self, holder: Holder, lease: int, first: int, end: int) -> list[Lease]:
         """End and return the matching leases in ``first..end``, and lower their tenants' counts."""
@@ -61,5 +61,5 @@ class TenantLeases(RecordLeases):
     def count_ended(self, lease: Lease) -> Lease:
         """Take an ended lease off its tenant's count, and return it with the tenant filled in."""
         tenant = self._tenants.pop(lease.first)
-        self.limits.end(tenant)
+        self.limiter.end(tenant)
         return lease._replace(tenant=tenant)

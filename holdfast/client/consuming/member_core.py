@@ -580,6 +580,7 @@ class MemberCore:
         waiting, begun = records.number(delivery.lease)
         source = Delivery(self._subscription, records, waiting.ticket.number, self.leases.sent_us())
         source.has_backlog, source.is_suspect = delivery.has_backlog, delivery.is_suspect
+        source.goes_first = delivery.goes_first
         source.follows_loss = delivery.follows_loss
         parts = []
         for stored in delivery.batches[:]:

@@ -79,7 +79,7 @@ class RunnerCore:
         options: the handler's options.
         threaded: calls run in threads: they cannot be cancelled, only given up.
         live: the core of the live records, if this one runs a named replay beside it. The two share their
-            slots, and live records go first.
+            slots. Live records go first, unless the broker asks otherwise.
         choose: returns the handler of a record if the member has several.
         skips: tells whether a record is acknowledged without a call.
         holds: tells whether a record still lacks its outcome, which a handler may report itself.
@@ -104,6 +104,8 @@ class RunnerCore:
         self._choose, self._skips, self._holds = choose, skips, holds
         self._options = options
         self._live = self.beside = live
+        #: This core runs a replay whose records get a free slot before live records.
+        self.goes_first = False
         #: The next batch could begin, but waits for more records.
         self._lingers = False
         #: While this is set, no call begins. ``leases_confirmed`` clears it.
@@ -247,6 +249,8 @@ class RunnerCore:
             else:
                 self._queues.add(job)
                 self._suspect = job if getattr(record[SUBSCRIPTION_FIELD], "is_suspect", False) else None
+                if self._live is not None:
+                    self.goes_first = getattr(record[SUBSCRIPTION_FIELD], "goes_first", False)
                 if options.max_wait and getattr(record[SUBSCRIPTION_FIELD], "has_backlog", False):
                     self._queues.hurry()
         self._may_have_surplus = self._prefetch is not None and self._capacity > self._prefetch.least
@@ -461,7 +465,8 @@ class RunnerCore:
         taken = len(self.calls) - len(self.commit_seconds)
         if self.beside is None:
             return taken < self._options.concurrency
-        if self._live is not None and self._live.wants_slot:
+        gives_way = self.beside.goes_first if self._live is None else not self.goes_first
+        if gives_way and self.beside.wants_slot:
             return False
         return taken + len(self.beside.calls) - len(self.beside.commit_seconds) < self._options.concurrency
 

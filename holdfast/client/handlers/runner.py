@@ -416,7 +416,7 @@ class Runner:
         self._carry_out(decisions, ended)
         if self._beside is not None:
             live, replay = (self, self._beside) if self._live is None else (self._live, self)
-            for runner in (live, replay):
+            for runner in (replay, live) if replay._core.goes_first else (live, replay):
                 runner._carry_out(runner._core.fill(self._timers.time()))
 
     def _carry_out(self, decisions: list[Decision], ended: Call | None = None) -> None:

@@ -22,6 +22,7 @@ class Delivery:
         "_member",
         "broken_at",
         "follows_loss",
+        "goes_first",
         "has_backlog",
         "is_suspect",
         "issuer",
@@ -40,6 +41,8 @@ class Delivery:
         self.has_backlog = False
         #: This delivery has one record, which may have crashed earlier members.
         self.is_suspect = False
+        #: These replayed records hold their tenants' slots, so they begin before waiting live records.
+        self.goes_first = False
         #: Some records of this delivery may have been with a member that died or fell silent.
         self.follows_loss = False
         #: The first outcome that a plain handler has reported itself. Each of its records has its own copy.

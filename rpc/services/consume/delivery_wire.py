@@ -92,6 +92,7 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, alias_of: AliasOf
         parts += more
         length += size
     rest.lease, rest.has_backlog, rest.is_suspect = fetched.lease, fetched.has_backlog, fetched.is_suspect
+    rest.goes_first = fetched.goes_first
     rest.follows_loss = fetched.follows_loss
     for picked in fetched.sparse:
         base, runs = picked.runs()

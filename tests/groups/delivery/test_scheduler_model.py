@@ -227,6 +227,7 @@ class GroupModel(RuleBasedStateMachine):
 
     def _ask(self, holder: Holder, room: int) -> Fetched | None:
         with self.log.store.read() as reader:
+            self.group.limits.limiter.advance(self.now)
             return next_delivery(reader, self.group, holder, self.cache, room, self.now, self.stamp_us)
 
     def _row(self, place: Place) -> RetryRow | None:
@@ -800,7 +801,7 @@ class GroupModel(RuleBasedStateMachine):
             names = [
                 self._key((flow.key[1], it.first)) for flow in self.group.flows.values() for it in flow.leases
             ]
-            assert self.group.limits.out == Counter(map(tenant_of, names))
+            assert self.group.limits.limiter.held == Counter(map(tenant_of, names))
 
     @always
     def what_waits_is_as_the_log_has_it(self) -> None:

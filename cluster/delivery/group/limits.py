@@ -1,0 +1,168 @@
+"""Holds a group's deliveries to its limits. Records wait in the log, so waiting costs no attempt.
+
+``partition/limiter.py`` has the rules. Each member asks for the group's ``rate_limit`` and a replay's
+``rate`` before it fetches. The flows ask for the limits of tenants, because only they know a record's tenant.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.group.notifications import Notifications
+from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.limiter import UNLIMITED, WHOLE, Claimant, Limiter
+from holdfast.cluster.names import live_group
+
+
+class GroupLimits:
+    """Decides how many records a member may be sent.
+
+    Args:
+        may_have: tells whether there may be records for a member.
+    """
+
+    def __init__(
+        self, state: GroupState, notifications: Notifications, may_have: Callable[[Session], bool]
+    ) -> None:
+        self._state = state
+        self._notifications = notifications
+        self._may_have = may_have
+        self._shared = state.shared_limits
+        self._tenants = state.partitions.limits
+        self._is_replay = self._tenants.claimant.is_replay
+        self._claimants: dict[Session, Claimant] = {}
+        self._shared.groups[self] = self._wake_freed
+
+    @property
+    def _rates(self) -> tuple[Limiter, ...]:
+        """Return the limiters that a member asks, in order. A replay asks its own before it competes."""
+        replay = self._state.replay
+        return (self._shared.whole,) if replay is None else (replay.limiter, self._shared.whole)
+
+    # -- streams ------------------------------------------------------------
+
+    def add(self, session: Session) -> None:
+        """Register a stream."""
+        self._claimants[session] = Claimant(self._is_replay, partial(self._resume, session))
+        if not self._is_replay:
+            self._shared.live[session.member] = session
+
+    def remove(self, session: Session) -> None:
+        """Forget a stream that has ended."""
+        if (claimant := self._claimants.pop(session, None)) is not None:
+            for limiter in self._rates:
+                limiter.leave(claimant)
+        for streams in (self._shared.live, self._shared.awaits_slot):
+            if streams.get(session.member) is session:
+                del streams[session.member]
+
+    def close(self) -> None:
+        """Give up the group's part of the shared limits, before the group is dropped from memory."""
+        for session in list(self._claimants):
+            self.remove(session)
+        self._shared.tenants.leave(self._tenants.claimant)
+        del self._shared.groups[self]
+        if not self._shared.groups:
+            del self._state.context.shared_limits[live_group(self._state.name)]
+
+    def note_free_slots(self, session: Session) -> None:
+        """Wake a member's stream of the replay, because one of the member's calls may have ended."""
+        if (replayed := self._shared.awaits_slot.pop(session.member, None)) is not None:
+            replayed.notify()
+
+    # -- deliveries ---------------------------------------------------------
+
+    def allowance(self, session: Session, wanted: int, now: float) -> int:
+        """Return how many of the wanted records a member may be sent now. A refused member is woken later."""
+        self.advance(now)
+        claimant = self._claimants[session]
+        wanted = min(wanted, self._most_held(session))
+        for limiter in self._rates:
+            if wanted > 0 and not (wanted := min(wanted, limiter.room(WHOLE, claimant))):
+                limiter.wait(WHOLE, claimant)
+        return max(wanted, 0)
+
+    def retries_first(self, session: Session) -> int:
+        """Return how many retries may go before first attempts in a member's next delivery."""
+        return min(limiter.retries_first(WHOLE, self._claimants[session]) for limiter in self._rates)
+
+    def sent(self, session: Session, fetched: Fetched | None) -> None:
+        """Count the records that a member's fetch has found, which ends the turns of the tenants."""
+        self._shared.tenants.end_turns(self._tenants.claimant)
+        if fetched is not None and fetched.records:
+            for limiter in self._rates:
+                limiter.spend(
+                    WHOLE, self._claimants[session], fetched.records - fetched.retries, fetched.retries
+                )
+            if self._needs_free_slot(session):
+                fetched.goes_first = fetched.has_backlog = True
+
+    def end_turn(self, session: Session, now: float) -> None:
+        """Pass on what a member has left of the rates."""
+        if (claimant := self._claimants.get(session)) is not None:
+            for limiter in self._rates:
+                limiter.end_turns(claimant)
+        self.advance(now)
+
+    def is_used_up(self, now: float) -> bool:
+        """Tell whether the group has a rate that holds records back now; safe from any thread."""
+        return self._shared.whole.is_used_up(WHOLE, now)
+
+    def _needs_free_slot(self, session: Session) -> bool:
+        """Tell whether a member's records must begin at once.
+
+        A replayed record that waited behind live records would keep its tenant's live records waiting too.
+        """
+        return self._is_replay and session.holder.share.is_handler and self._shared.tenants.concurrency > 0
+
+    def _most_held(self, session: Session) -> int:
+        """Return how many more records a member may hold, whatever the limiters say."""
+        state, holder, rate = self._state, session.holder, self._shared.whole.rate
+        if state.replay is not None and state.replay.is_paused:
+            return 0
+        if self._needs_free_slot(session):
+            live, calls = self._shared.live.get(session.member), holder.share.calls
+            # Any record might run in a call of its own, so each counts as a slot.
+            free = calls - holder.in_flight - (0 if live is None else live.holder.in_flight)
+            if free <= 0:
+                self._shared.awaits_slot[session.member] = session
+            return free * (holder.concurrency // calls)
+        # Limit the prefetch, because prefetched records would all start at once after a slow call. Exempt a
+        # member that handles several ordered partitions in parallel: the records behind one slow call would
+        # use up its limit, and leave its other slots idle.
+        if rate.interval and holder.share.is_handler and (holder.concurrency == 1 or not state.owned):
+            return holder.concurrency + rate.burst - 1 - holder.in_flight
+        return UNLIMITED
+
+    def _resume(self, session: Session, _account: int) -> int:
+        """Wake a member that has waited for a rate, and return how many records it could take."""
+        if not (session.accepts_records and session.holder.takes and self._may_have(session)):
+            return 0
+        session.notify()
+        return max(min(session.holder.credits, self._most_held(session)), 0)
+
+    def _wake_freed(self) -> None:
+        """Wake members for the partitions in which a tenant is below its limit again."""
+        while self._tenants.freed:
+            if (partition := self._state.partitions.get(self._tenants.freed.popitem()[0])) is not None:
+                self._notifications.wake(partition)
+
+    # -- times --------------------------------------------------------------
+
+    def advance(self, now: float) -> None:
+        """Set the current time, and wake the members whose turn has come, also those of the other group."""
+        if self._state.replay is not None:
+            self._state.replay.limiter.advance(now)
+        self._shared.advance(now)
+
+    def next_time(self) -> float | None:
+        """Return when to call ``advance`` next, or None."""
+        times = (limiter.next_time() for limiter in (*self._rates, self._shared.tenants))
+        return min((at for at in times if at is not None), default=None)
+
+    def lasts_until(self) -> float:
+        """Return the time until which the group must stay in memory, or its rates would begin anew."""
+        return max(self._shared.whole.lasts_until(), self._shared.tenants.lasts_until())

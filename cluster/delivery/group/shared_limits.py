@@ -1,0 +1,32 @@
+"""Holds what a group and its named replay share, because the group's limits bound both together."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.limiter import Limiter
+
+
+class SharedLimits:
+    """Lives for as long as the leader has the group or its replay in memory.
+
+    Attributes:
+        whole, tenants: the limiters of the whole group and of its tenants.
+        groups: for each of those groups, a function that wakes the members whose tenants may go on.
+        live: the live stream of each member.
+        awaits_slot: the replay's stream of each member whose slots are all taken.
+    """
+
+    def __init__(self) -> None:
+        self.whole, self.tenants = Limiter(), Limiter()
+        self.groups: dict[object, Callable[[], None]] = {}
+        self.live: dict[str, Session] = {}
+        self.awaits_slot: dict[str, Session] = {}
+
+    def advance(self, now: float) -> None:
+        """Set the current time, and wake the members whose turn has come."""
+        self.whole.advance(now)
+        self.tenants.advance(now)
+        for wake in self.groups.values():
+            wake()
