@@ -14,6 +14,7 @@ narrows the search with each loss, and only the last step costs an attempt:
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from math import ceil
 from typing import NamedTuple, TypeAlias
@@ -126,9 +127,13 @@ def _narrowed(
                 second.append((partition.key, offset))
     # A handler runs at most `concurrency` records. Any other member may work on all records that it holds.
     at_once = holder.concurrency if holder.share.is_handler else holder.in_flight
-    together = max(len(later), min(later.values(), default=0))
-    width = 0 if holder.alone else ceil(min(together, at_once) / FACTOR)
-    return dict.fromkeys(second, ceil(at_once / FACTOR)) | dict.fromkeys(later, width)
+    # Each width narrows on its own. Wider suspects that count as healthy run beside the narrowest ones, and
+    # must not widen the search for those again.
+    widths = {
+        width: 0 if holder.alone else ceil(min(max(count, width), at_once) / FACTOR)
+        for width, count in Counter(later.values()).items()
+    }
+    return dict.fromkeys(second, ceil(at_once / FACTOR)) | {place: widths[it] for place, it in later.items()}
 
 
 def _begun(state: GroupState, session: Session) -> Suspects:
