@@ -87,6 +87,11 @@ class Membership:
         return self._core.view.session
 
     @property
+    def failure(self) -> HoldfastError | None:
+        """Return the error with which the member has ended, if any."""
+        return self.link.failure
+
+    @property
     def max_lease_ms(self) -> int:
         """Return the group's limit on a lease's age, or 0."""
         return self._core.view.max_lease_ms

@@ -88,6 +88,11 @@ class Leaseholder(Consumer, Protocol):
         """Names the present connection; empty between two."""
         ...
 
+    @property
+    def failure(self) -> HoldfastError | None:
+        """Return the error with which the member has ended, if any."""
+        ...
+
     def lease(self, record: Record) -> tuple[int, int] | None:
         """Return the partition alias and the lease under which this member holds a record, or None."""
         ...
@@ -450,6 +455,8 @@ class Transaction:
         unknown_since: float | None = None
         while True:
             self._check_history()
+            if not tries.uncertain:
+                self._check_members()
             sessions = self._sessions()
             try:
                 self._name_consumed(again=tries.uncertain)
@@ -493,6 +500,15 @@ class Transaction:
         for source, records in self._consumed.values():
             if any(map(source.is_outdated, records.values())):
                 raise self._connection.history.error("a transaction cannot consume records from before")
+
+    def _check_members(self) -> None:
+        """Refuse the transaction if a member has failed, because that member will never reconnect."""
+        for source, _ in self._consumed.values():
+            if _has_leases(source) and not source.session and (failure := source.failure) is not None:
+                error = LeaseExpiredError(
+                    f"the member that received the records has stopped: {failure.message}"
+                )
+                raise _refused(error) from error
 
     def _sessions(self) -> list[str]:
         """Return the session of each member that consumes by lease."""
