@@ -139,7 +139,7 @@ _SETTINGS = (
     Setting(
         "max_lease",
         units.Seconds(),
-        "The maximum time that a member may hold a record.",
+        "The maximum time that a member may hold a record, not counting a wait in its prefetch.",
         bounds=(0, 7 * _DAY),
         zero="a member may hold a record forever",
         wire="max_lease_ms",

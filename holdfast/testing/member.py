@@ -212,7 +212,9 @@ class LocalRunner(Runner):
         return self._core.room > 0
 
     def _begin(self, call: Call) -> None:
-        self._begun_records.extend(job.record for job in call.batch if not job.skip)
+        # A call with an obstacle ends before it reaches the handler.
+        if all(self._member.obstacle(job.record) is None for job in call.batch):
+            self._begun_records.extend(job.record for job in call.batch if not job.skip)
         super()._begin(call)
 
     def at_work(self, clock: VirtualClock) -> set[Call | SideCall]:

@@ -246,6 +246,10 @@ class OneGroup:
         return flow
 
     @property
+    def owned_partitions(self) -> int:
+        return len(self.owners)
+
+    @property
     def busy_flows(self) -> list[Flow]:
         return list(self.flows.values())
 

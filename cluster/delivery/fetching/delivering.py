@@ -54,6 +54,11 @@ class Delivering(Protocol):
         ...
 
     @property
+    def owned_partitions(self) -> int:
+        """Return the number of partitions if they have owners, and else 0."""
+        ...
+
+    @property
     def busy_flows(self) -> Sequence[Flow]:
         """Return the flows of all members; idle flows may be left out."""
         ...

@@ -98,7 +98,6 @@ class Draft:
             holder.share.sent += fetched.records
             holder.share.has_paused = False
             holder.handouts.note(fetched.lease, self.now)
-            longest = self.group.definition.max_lease_ms
-            if longest:
-                holder.ages.note(fetched.lease, self.now, longest / 1_000)
+            if longest := self.group.definition.max_lease_ms:
+                holder.note_lease(fetched.lease, self.now, longest / 1_000, self.group.owned_partitions)
         return fetched

@@ -60,7 +60,7 @@ class Fetched:
     #: More records are queued for a key that is in this delivery.
     has_backlog: bool = False
     is_suspect: bool = False
-    #: These replayed records hold their tenants' slots, so they must not wait behind live records.
+    #: These replayed records were sent for free slots, and must not wait behind live records.
     goes_first: bool = False
 
     @property

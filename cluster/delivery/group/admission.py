@@ -131,7 +131,9 @@ class MemberAdmission:
         if kept and state.definition.max_lease_ms:
             # Records that a returning member keeps get lease number 0. Note when that lease starts, so that
             # `max_lease_ms` ends it even if the member never gets another lease.
-            session.holder.ages.note(0, now, state.definition.max_lease_ms / 1_000)
+            session.holder.note_lease(
+                0, now, state.definition.max_lease_ms / 1_000, self._sending.owned_partitions
+            )
         earlier, session.earlier = session.earlier, None
         if earlier is not None:
             if lease_recovery.died(session, earlier):

@@ -101,7 +101,7 @@ def _lend(handler: SettleHandler, claim: Claim, item: bus_pb2.OffsetRuns) -> Non
     refused = flow.lend(lender, item.lease, ranges, claim.holder)
     if refused:
         raise _error(claim, partition, refused[0])
-    lender.handouts.restart(item.lease, handler.now)
+    lender.note_outcome(item.lease, handler.now)
     claim.partitions[partition] = partition.alias
 
 

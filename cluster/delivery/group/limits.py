@@ -45,19 +45,27 @@ class GroupLimits:
     # -- streams ------------------------------------------------------------
 
     def add(self, session: Session) -> None:
-        """Register a stream."""
+        """Register a stream, and link it with the other stream of its member."""
         self._claimants[session] = Claimant(self._is_replay, partial(self._resume, session))
-        if not self._is_replay:
-            self._shared.live[session.member] = session
+        holder = self._shared.holders[session.member, self._is_replay] = session.holder
+        holder.beside = self._shared.holders.get((session.member, not self._is_replay))
+        if holder.beside is not None:
+            holder.beside.beside = holder
 
     def remove(self, session: Session) -> None:
         """Forget a stream that has ended."""
         if (claimant := self._claimants.pop(session, None)) is not None:
             for limiter in self._rates:
                 limiter.leave(claimant)
-        for streams in (self._shared.live, self._shared.awaits_slot):
-            if streams.get(session.member) is session:
-                del streams[session.member]
+        shared, holder = self._shared, session.holder
+        if shared.holders.get((session.member, self._is_replay)) is holder:
+            del shared.holders[session.member, self._is_replay]
+        if holder.beside is not None and holder.beside.beside is holder:
+            holder.beside.beside = None
+        holder.beside = None
+        if shared.awaits_slot.get(session.member) is session:
+            del shared.awaits_slot[session.member]
+        self.note_free_slots(session)
 
     def close(self) -> None:
         """Give up the group's part of the shared limits, before the group is dropped from memory."""
@@ -79,7 +87,9 @@ class GroupLimits:
         """Return how many of the wanted records a member may be sent now. A refused member is woken later."""
         self.advance(now)
         claimant = self._claimants[session]
-        wanted = min(wanted, self._most_held(session))
+        wanted = min(wanted, most := self._most_held(session))
+        if most <= 0 and self._needs_free_slot(session):
+            self._await_slot(session)
         for limiter in self._rates:
             if wanted > 0 and not (wanted := min(wanted, limiter.room(WHOLE, claimant))):
                 limiter.wait(WHOLE, claimant)
@@ -114,9 +124,20 @@ class GroupLimits:
     def _needs_free_slot(self, session: Session) -> bool:
         """Tell whether a member's records must begin at once.
 
-        A replayed record that waited behind live records would keep its tenant's live records waiting too.
+        A replayed record can wait behind live records without end. It would keep a tenant's slot meanwhile,
+        or fail by ``max_lease``.
         """
-        return self._is_replay and session.holder.share.is_handler and self._shared.tenants.concurrency > 0
+        definition = self._state.definition
+        is_limited = definition.tenant_concurrency > 0 or definition.max_lease_ms > 0
+        return is_limited and self._is_replay and session.holder.share.is_handler
+
+    def _await_slot(self, session: Session) -> None:
+        """Let a replay wait for a member's slot, and meanwhile for the tenants that are at their limit."""
+        self._shared.awaits_slot[session.member] = session
+        for partition in self._state.partitions.busy.values():
+            partition.flow.queue_for_limits()
+        if len(self._shared.awaits_slot) >= len(self._claimants):
+            self._shared.tenants.end_turns(self._tenants.claimant)
 
     def _most_held(self, session: Session) -> int:
         """Return how many more records a member may hold, whatever the limiters say."""
@@ -124,12 +145,9 @@ class GroupLimits:
         if state.replay is not None and state.replay.is_paused:
             return 0
         if self._needs_free_slot(session):
-            live, calls = self._shared.live.get(session.member), holder.share.calls
             # Any record might run in a call of its own, so each counts as a slot.
-            free = calls - holder.in_flight - (0 if live is None else live.holder.in_flight)
-            if free <= 0:
-                self._shared.awaits_slot[session.member] = session
-            return free * (holder.concurrency // calls)
+            calls = holder.share.calls
+            return (calls - holder.in_flight - holder.held_beside) * (holder.concurrency // calls)
         # Limit the prefetch, because prefetched records would all start at once after a slow call. Exempt a
         # member that handles several ordered partitions in parallel: the records behind one slow call would
         # use up its limit, and leave its other slots idle.
@@ -165,4 +183,4 @@ class GroupLimits:
 
     def lasts_until(self) -> float:
         """Return the time until which the group must stay in memory, or its rates would begin anew."""
-        return max(self._shared.whole.lasts_until(), self._shared.tenants.lasts_until())
+        return max(limiter.lasts_until() for limiter in (*self._rates, self._shared.tenants))

@@ -105,6 +105,10 @@ class Sending:
         return self.skipping
 
     @property
+    def owned_partitions(self) -> int:
+        return len(self._state.partitions.by_key) if self._state.owned else 0
+
+    @property
     def busy_flows(self) -> Sequence[Flow]:
         return [partition.flow for partition in self._state.partitions.busy.values()]
 
@@ -141,7 +145,8 @@ class Sending:
                 other.accepts_records
                 and (holder.takes or holder.in_flight)
                 and other.hello.reads(flow.topic)
-                and (flow, offset) not in other.overrun
+                # Two members that each leave a record of this flow to the other would both skip the flow.
+                and not any(its is flow and at in flow.retrying for its, at in other.overrun)
                 for holder, other in self._by_holder.items()
             )
         }

@@ -219,7 +219,7 @@ class SettleHandler(NamedTuple):
         else:
             outcome = flow.settle(holder, ack.lease, ranges)
         if outcome.settled:
-            holder.handouts.restart(ack.lease, self.now)
+            holder.note_outcome(ack.lease, self.now)
             acked = sum(end - first for first, end in outcome.settled)
             self.tally.acked += acked
             floor = flow.window.floor
@@ -252,7 +252,11 @@ class SettleHandler(NamedTuple):
         if self.definition.semantics == Semantics.AT_MOST_ONCE:
             never = "records of an at-most-once group are settled before they are delivered"
             return _all(nack.slot, nack.lease, here, FailedPreconditionError(never))
-        nacked = partition.flow.nack(self.session.holder, nack.lease, nack.offset, kind)
+        holder, longest = self.session.holder, self.definition.max_lease_ms / 1_000
+        # A worker gives back what has waited for `max_lease` by its own clock. That is no loop of releases.
+        if kind == bus_pb2.NACK_KIND_RELEASE and holder.ages.age_of(nack.lease, self.now) > longest / 2 > 0:
+            holder.pauses += 1
+        nacked = partition.flow.nack(holder, nack.lease, nack.offset, kind)
         self.progress.lease_ended(partition)  # Even a refused nack may have voided later leases.
         if nacked.refused is not None:
             return [_refusal(nack.slot, nack.lease, nacked.refused)]
@@ -272,7 +276,7 @@ class SettleHandler(NamedTuple):
                 traceback=cut(nack.traceback, MAX_TRACEBACK_BYTES) if keeps_traceback else "",
                 is_planned=nack.is_planned or bool(_RETRY_LATER.search(nack.traceback)),
             )
-            self.session.holder.handouts.restart(nack.lease, self.now)
+            holder.note_outcome(nack.lease, self.now)
             if kind == bus_pb2.NACK_KIND_RETRY and not charge.is_postponed:
                 self.tally.failed.append((*partition.key, nack.offset))
             self.tally.charged += 1

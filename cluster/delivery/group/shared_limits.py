@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.limiter import Limiter
 
 
@@ -14,14 +15,14 @@ class SharedLimits:
     Attributes:
         whole, tenants: the limiters of the whole group and of its tenants.
         groups: for each of those groups, a function that wakes the members whose tenants may go on.
-        live: the live stream of each member.
+        holders: the holder of each member, by its id and whether the stream is that of the replay.
         awaits_slot: the replay's stream of each member whose slots are all taken.
     """
 
     def __init__(self) -> None:
         self.whole, self.tenants = Limiter(), Limiter()
         self.groups: dict[object, Callable[[], None]] = {}
-        self.live: dict[str, Session] = {}
+        self.holders: dict[tuple[str, bool], Holder] = {}
         self.awaits_slot: dict[str, Session] = {}
 
     def advance(self, now: float) -> None:

@@ -157,6 +157,9 @@ class FairFlow(KeyedFlow):
     def _pass(self, fetch: Fetch, columns: Columns, stop: int) -> None:
         self.read_on(columns.tenants(self.fair_by), stop)
 
+    def queue_for_limits(self) -> None:
+        self.tenants.next()
+
     def pick_in_turn(self, fetch: Fetch, most: int, room: int) -> tuple[list[Pick], int]:
         """Lease waiting records, one per tenant in turn, and return them with their bytes.
 
@@ -379,9 +382,11 @@ class FairFlow(KeyedFlow):
 
     def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
         """Lease a failed record again; it counts against its tenant's limits but does not wait for them."""
-        tenant = self.leases.met.get(offset, NOBODY)
+        tenant, row = self.leases.met.get(offset, NOBODY), self.retrying.get(offset)
+        # A record that keeps killing workers would put its tenant ever deeper in debt, and starve the tenant.
+        if row is None or not row.attempts or self.limits.allows(tenant):
+            self._limiter.spend(tenant, self._claimant, 0, 1)
         super().hand_out(offset, holder, lease)
-        self._limiter.spend(tenant, self._claimant, 0, 1)
 
     def hold(
         self,

@@ -57,6 +57,9 @@ class Flow(FlowRows):
     def pass_begun(self, fetch: Fetch) -> None:
         """Move the cursor past settled, leased and failed records, if the flow ``hides_suspects``."""
 
+    def queue_for_limits(self) -> None:
+        """Queue the next tenants for their limits, without leasing; flows without tenants do nothing."""
+
     def learn_keys(self, find: Find, start_offset: int) -> None:
         """Read the keys of ``unknown_keys``; flows without key queues do nothing."""
 

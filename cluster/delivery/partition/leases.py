@@ -7,7 +7,6 @@ both die, the running attempt is not counted.
 from __future__ import annotations
 
 from bisect import bisect_right, insort
-from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from heapq import merge
@@ -16,6 +15,7 @@ from typing import NamedTuple, Protocol
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
+from holdfast.cluster.delivery.partition.lease_ages import Ages
 from holdfast.cluster.delivery.partition.load import Load
 from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.cluster.delivery.partition.suspect_turns import SuspectTurns
@@ -23,38 +23,6 @@ from holdfast.common.offset_runs import Range, count
 from holdfast.errors import HoldfastError
 
 _NO_OFFSET = 1 << 63
-
-
-class Ages:
-    """Tracks when a session's leases began, to about a 64th of the longest time they may last.
-
-    Leases are numbered in the order of their hand-out: a few marks say which
-    are older than a given time, however many there are.
-    """
-
-    __slots__ = ("_marks",)
-
-    def __init__(self) -> None:
-        # Each mark covers consecutive leases, and holds (last lease, time of the first, time of the last).
-        self._marks: deque[tuple[int, float, float]] = deque()
-
-    def note(self, lease: int, now: float, longest: float) -> None:
-        """Note that ``lease`` begins now; ``longest`` is how long it may last, in seconds."""
-        if self._marks and now - self._marks[-1][1] < longest / 64:
-            self._marks[-1] = (lease, self._marks[-1][1], now)
-        else:
-            self._marks.append((lease, now, now))
-
-    def over(self, now: float, longest: float) -> int | None:
-        """Return the newest lease that has reached ``longest`` seconds since the last call, or None."""
-        last = None
-        while self._marks and self._marks[0][2] + longest <= now:
-            last = self._marks.popleft()[0]
-        return last
-
-    def next_over(self, longest: float) -> float | None:
-        """Return when the next leases will have lasted ``longest`` seconds."""
-        return self._marks[0][2] + longest if self._marks else None
 
 
 @dataclass(eq=False, slots=True)
@@ -79,13 +47,15 @@ class Holder:
     key_runs: bool = False
     #: The member would pause other handlers of its process to isolate a suspect.
     shares_process: bool = False
-    #: How often the member has paused delivery.
+    #: How often the member has released records for a good reason: a pause, or a wait of ``max_lease``.
     pauses: int = 0
     #: The member's stream has ended, or wants no more records.
     gone: bool = False
     #: If set, this holder is a transaction that has borrowed its leases from this member. Only the
     #: transaction's outcome ends those leases.
     lender: Holder | None = None
+    #: The member's other stream, for live records or a named replay, whose calls use the same slots.
+    beside: Holder | None = None
 
     # The scheduler and the flows update the fields below. ``in_flight`` counts leased records in all flows.
     in_flight: int = 0
@@ -114,6 +84,29 @@ class Holder:
     def takes(self) -> bool:
         """Tell whether the holder may be sent another record."""
         return self.credits > 0 and not self.load.full(self.in_flight)
+
+    def note_outcome(self, lease: int, now: float) -> None:
+        """Note the end of a call, for which the member's prefetched records may have waited."""
+        self.handouts.restart(lease, now)
+        self.ages.restart(lease, now)
+        if self.beside is not None:
+            self.beside.ages.restart(None, now)
+
+    def note_lease(self, lease: int, now: float, longest: float, owned: int) -> None:
+        """Begin to time a lease whose records are in flight, against ``longest`` seconds.
+
+        Args:
+            owned: at most this many ordered partitions take turns in the member; 0 without such ordering.
+        """
+        calls, others = self.share.calls, self.held_beside
+        is_prefetch = self.in_flight + others > calls or (owned > 0 and self.in_flight > 1)
+        turns = (owned if owned > calls else 0) + others
+        self.ages.note(lease, now, longest, turns if is_prefetch and not self.settles_whole else None)
+
+    @property
+    def held_beside(self) -> int:
+        """Return how many records the member's other stream holds."""
+        return 0 if self.beside is None else self.beside.in_flight
 
     def began(self, key: PartitionKey, lease: Lease) -> float | None:
         """Return about when the member could begin a lease, or None if that is not known."""

@@ -522,7 +522,9 @@ class MemberCore:
         view.compacted_topics = frozenset(assignment.compacted_topics)
         self.records.assign(parts, self._kept)
         self.leases.set_timeout(self._lease_timeout())
-        if view.definition is not None and 0 < self.leases.timeout < math.inf:
+        # A test bus does not check its leases, but gives overdue records back as any other member does.
+        is_timed = self.leases.timeout > 0 or not (self._checks_leases or self.records.settled_before)
+        if view.definition is not None and is_timed and self.leases.timeout < math.inf:
             source = assignment if assignment.HasField("max_lease_ms") else view.definition
             view.max_lease_ms = source.max_lease_ms
         if self._kept is not None:

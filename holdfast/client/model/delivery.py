@@ -41,7 +41,7 @@ class Delivery:
         self.has_backlog = False
         #: This delivery has one record, which may have crashed earlier members.
         self.is_suspect = False
-        #: These replayed records hold their tenants' slots, so they begin before waiting live records.
+        #: These replayed records were sent for free slots, so they begin before waiting live records.
         self.goes_first = False
         #: Some records of this delivery may have been with a member that died or fell silent.
         self.follows_loss = False

@@ -67,8 +67,8 @@ class GroupDefinition:
         retry: pauses between attempts, and their number.
         ack_timeout: the seconds that a member may be silent before it loses its records, from 5 to a day. The
             default is 30.
-        max_lease: the maximum seconds that a member may hold a record, even with extensions. The default, 0,
-            means no limit.
+        max_lease: the maximum seconds that a member may hold a record, even with extensions. A wait in the
+            prefetch does not count. The default, 0, means no limit.
         dead_letter: topic that takes records after their last attempt.
         start: where the group starts in the topics that exist when its first member joins: "earliest"
             (default), "latest", a datetime with a time zone, or a cut. ``create_group`` and ``put_group``

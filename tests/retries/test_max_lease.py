@@ -1,0 +1,99 @@
+"""``max_lease`` ends a call that hangs, and no call that has only waited in the prefetch."""
+
+import logging
+from collections import Counter
+
+import pytest
+
+from holdfast import GroupDefinition, Record, Retry, subscriber
+from holdfast.client.consuming.member_core import MemberCore
+from holdfast.cluster.delivery.partition import flow
+from tests.support.testbus import publish_at_once
+
+pytestmark = pytest.mark.slow
+
+LONGEST = 10
+
+
+@pytest.fixture
+def start(client, test, caplog):
+    """Return a function that starts workers, whose calls take the seconds that a function gives."""
+    caplog.set_level(logging.ERROR, "holdfast")
+
+    async def start(seconds_of, *, partitions=1, workers=1, attempts=1, **options):
+        await client.create_topic("t", partitions=partitions)
+        await client.create_topic("dead")
+        ordering = options.get("ordering", "partition")
+        retry = Retry(attempts=attempts, initial=1, maximum=1)
+        wanted = GroupDefinition(
+            topics="t", ordering=ordering, max_lease=LONGEST, retry=retry, dead_letter="dead"
+        )
+        await client.create_group("g", wanted)
+
+        async def handle(record: Record) -> None:
+            await test.clock.sleep(seconds_of(record))
+
+        for _ in range(workers):
+            test.include(subscriber("t", group="g", **options)(handle))
+
+    return start
+
+
+@pytest.mark.parametrize(
+    ("seconds", "options"),
+    [
+        (0.7, {}),
+        (9, {"ordering": "none"}),
+        (9, {"ordering": "key", "concurrency": 3}),
+        (0.7, {"partitions": 24}),
+        (4, {"partitions": 24, "concurrency": 2}),
+        (2, {"ordering": "none", "prefetch": 60}),
+    ],
+    ids=str,
+)
+@pytest.mark.parametrize("gives_back", [True, False])
+async def test_no_call_fails_for_its_wait_in_the_prefetch(
+    client, test, start, monkeypatch, seconds, options, gives_back
+):
+    if not gives_back:
+        monkeypatch.setattr(MemberCore, "is_overdue", lambda *_: False)
+    # The last records are given back ten times, which must not look like a loop of releases.
+    monkeypatch.setattr(flow, "MOST_RELEASES", 5)
+    await start(lambda _: seconds, **options)
+    await publish_at_once(client, 60, keys=60)
+    await test.advance(60 * seconds + 5)
+    assert test.dead_letters("dead") == []
+    assert sorted(int(record.key) for record in test.calls("g")) == list(range(60))
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"ordering": "none", "concurrency": 4}, {"partitions": 6, "concurrency": 2}], ids=str
+)
+async def test_a_call_that_hangs_among_quick_ones_ends_in_time(client, test, start, options):
+    await start(lambda record: 600 if record.value == b"hangs" else 0.01, **options)
+    await test.publish("t", b"hangs", "hangs")
+    for _ in range(2 * LONGEST - 1):
+        await publish_at_once(client, 8, keys=8)
+        await test.advance(0.5)
+    assert test.dead_letters("dead") == []
+    await test.advance(2)
+    assert b"hangs" in [letter.value for letter in test.dead_letters("dead")]
+
+
+async def test_live_and_replayed_records_do_not_fail_for_waiting_on_each_other(client, test, start):
+    await start(lambda _: 6, ordering="none", on_replay="run")
+    await publish_at_once(client, 4)
+    await test.advance(30)
+    await client.start_replay("fix", "g", start="earliest")
+    await test.advance(1)
+    await publish_at_once(client, 10)
+    await test.advance(100)
+    assert test.dead_letters("dead") == []
+    assert Counter(record.replay for record in test.calls("g")) == {None: 14, "fix": 4}
+
+
+async def test_two_workers_do_not_leave_a_partition_to_each_other(client, test, start):
+    await start(lambda it: 15 if it.attempt == 1 else 0, ordering="none", prefetch=1, workers=2, attempts=3)
+    await publish_at_once(client, 2)
+    await test.advance(30)
+    assert sorted(test.attempts("g")) == [1, 1, 2, 2]
