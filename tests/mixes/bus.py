@@ -11,6 +11,8 @@ from .worker import id_of
 
 #: One step of waiting lets this many virtual seconds pass.
 _STEP = 4.0
+#: Records starve if none of them moves for this many seconds.
+_PATIENCE = 600.0
 
 
 class WatchedBus(TestBus):
@@ -34,6 +36,15 @@ class WatchedBus(TestBus):
         while not condition() and self.clock.time() < end:
             await self.advance(_STEP)
         return condition()
+
+    async def wait_until_empty(self, waiting):
+        """Let time pass while fewer and fewer records wait, and return those that are left."""
+        left, end = waiting(), self.clock.time() + _PATIENCE
+        while left and self.clock.time() < end:
+            await self.advance(_STEP)
+            before, left = left, waiting()
+            end = self.clock.time() + _PATIENCE if len(left) < len(before) else end
+        return left
 
     def _living(self):
         runners = super()._living()

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from holdfast import ReplayInfo
 
 from .history import UNFIT, Item
-from .table import BACKOFF, LIMITS, QUICK, TIMEOUT
+from .table import BACKOFF, QUICK, TIMEOUT
 
 #: A test bus may run a step this many seconds early or late.
 _MOMENT = 0.02
@@ -20,7 +20,7 @@ _KILLS = ("crash", "kill_worker")
 
 
 class Ending(NamedTuple):
-    """Holds what the brokers have at the end: dead letters, results of transactions, and the replay's counts."""
+    """Holds the final dead letters, results of transactions, and counts of the replay."""
 
     letters: list[Item]
     results: list[bytes]
@@ -197,8 +197,8 @@ def _rates(history, ending):
 
 
 def _tenant_slots(history, ending):
-    """Check ``tenant_concurrency`` for live and replayed records together (promise 11), and that it has bound."""
-    name = LIMITS[2]
+    """Check ``tenant_concurrency`` for live and replayed records together, and that it has bound."""
+    name = "tenant_concurrency"
     if not history.mix.has(name):
         return
     upsets, has_bound = history.times_of(*_KILLS, "change_leader", "seek_group", "cancel_replay"), False
@@ -214,13 +214,13 @@ def _tenant_slots(history, ending):
             has_bound |= running == limit or history.mix.get("concurrency", 1) == 1
     if not has_bound:
         history.unused.add(name)
-    begun = _by(lambda it: it.item, (it for it in history.handlings if it.is_replayed))
-    for sent in (it for it in history.deliveries if it.is_replayed and not history.times_of(*_KILLS)):
-        waited = min((it.began - sent.at for it in begun[sent.item] if it.began >= sent.at), default=0)
-        is_prompt = waited <= history.mix.get("max_wait", 0) + _MOMENT or history.mix.has("breaker")
-        history.require(
-            is_prompt, f"replay's slot: {sent.item} held its tenant's slot idly for {waited:.0f} s"
-        )
+    sent = _by(lambda it: it.item, (it for it in history.deliveries if it.is_replayed))
+    for it in history.handlings if not history.times_of(*_KILLS) and not history.mix.has("breaker") else ():
+        # The halves of a failed batch run one after the other, so only a record's first call counts.
+        if it.is_replayed and (delivery := [each for each in sent[it.item] if each.at <= it.began][-1:]):
+            waited = it.began - delivery[0].at
+            history.require(waited < _MOMENT, f"replay's slot: {it.item} held a slot idly for {waited:.0f} s")
+            sent[it.item] = [each for each in sent[it.item] if each.at > it.began]
 
 
 def _crashes(history, ending):

@@ -9,7 +9,7 @@ from .run import run
 
 
 class Rounds:
-    """Draws mixes for the missing pairs. An action without an object, or a limit that never bound, meets nothing."""
+    """Draws mixes for missing pairs. An action without an object, or a limit that never bound, is in none."""
 
     def __init__(self, seed):
         self.missing = set(allowed_pairs())

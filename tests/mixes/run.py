@@ -1,8 +1,8 @@
 """Runs one mix with real handlers and delivery rules, in virtual time.
 
 A run has five scenes. A healthy backlog shows that limits bind and change. A named replay then competes with
-live records. Next, bad records arrive while an operator acts. Then single healthy records measure the progress
-beside the bad ones. At last the bad records are cured, and the group must finish.
+live records. Next, bad records arrive while an operator acts. Then single healthy records measure the
+progress beside the bad ones. At last the bad records are cured, and the group must finish.
 
 The scenes judge what needs the right moment, and ``judge.py`` judges the whole history.
 """
@@ -29,7 +29,7 @@ _BAD_PARTITIONS = 4
 _OLD_RECORDS, _RIVALS, _PROBES = 40, 36, 4
 #: A mix has one record of each drawn kind, or so many. Those that fail are enough to use up any limit.
 _COUNTS = {"fails": 8, "fails_slowly": 5, "hangs": 2, "keyless": 4, "flaky": 3, "parked": 5, "rejected": 2}
-#: Any scene must end within this many seconds.
+#: After the cure, the group must finish within this many seconds.
 _DEADLINE = 3_000.0
 
 
@@ -111,8 +111,7 @@ class _Scenes:
         return {it for it in items if it.is_old == is_replayed}
 
     async def _wait_until_handled(self, *, is_replayed=False):
-        await self._bus.wait_for(lambda: not self._unhandled(is_replayed=is_replayed), _DEADLINE)
-        left = self._unhandled(is_replayed=is_replayed)
+        left = await self._bus.wait_until_empty(lambda: self._unhandled(is_replayed=is_replayed))
         where = "replayed" if is_replayed else "live"
         self._history.require(not left, f"progress: {len(left)} {where} records starve, such as {left[:1]}")
 
@@ -177,6 +176,7 @@ class _Scenes:
         await self._operator.act("start_replay")
         if mix.has("replay.rate"):
             await self._brake("replay.rate")
+            await self._bus.advance(2 * self._interval(is_replayed=True))
         if not mix.has("rate_limit", "tenant_rate", "tenant_concurrency"):
             return
         await self._bus.advance(QUICK)
@@ -227,7 +227,9 @@ class _Scenes:
         await self._wait_until_handled()
         if self._operator.has_replay:
             await self._wait_until_handled(is_replayed=True)
-        # The bound begins when each older record has had its first attempt, and the search for a killer is over.
+        if history.violations:
+            return
+        # The bound begins when each older record has had its first attempt, and a killer is found.
         await self._wait_for_first_attempts()
         began, waits = bus.clock.time(), []
         for _ in range(_PROBES):
@@ -269,14 +271,15 @@ class _Scenes:
         if self._mix.has("breaker"):
             return
         places = {(it.topic, it.partition, it.offset) for it in await self._client.retries(GROUP)}
-        waiting = {it for it in history.items if (it.topic, it.partition, it.offset) in places}
-        waiting = {it for it in waiting if it.kind in ("fails", "fails_slowly") and not it.is_given_up}
+        failed = (it for it in reversed(history.items) if (it.topic, it.partition, it.offset) in places)
+        firsts = {history.queue_of(it): it for it in failed}.values()
+        waiting = {it for it in firsts if it.kind in ("fails", "fails_slowly") and not it.is_given_up}
 
         def starved():
             return waiting - {it.item for it in history.handlings if it.began >= since} - self._dead()
 
-        await self._bus.wait_for(lambda: not starved(), _DEADLINE)
-        history.require(not starved(), f"progress: retries starve, such as {list(starved())[:1]}")
+        left = await self._bus.wait_until_empty(starved)
+        history.require(not left, f"progress: retries starve, such as {list(left)[:1]}")
 
     async def _finish(self):
         bus, client, history = self._bus, self._client, self._history

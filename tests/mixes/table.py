@@ -1,6 +1,6 @@
 """Lists everything that a mix can draw: a group's options, kinds of records, and actions.
 
-A *choice* is a name with one of its values, such as ``ordering=key``. A name that a mix lacks has its default.
+A *choice* is a name with one of its values, such as ``ordering=key``. Other names have their defaults.
 """
 
 from __future__ import annotations

@@ -1,0 +1,71 @@
+"""Every option of a group keeps every promise, together with every other option and action."""
+
+import pytest
+
+from holdfast.cluster.delivery.partition.retry_share import RetryShare
+from holdfast.cluster.delivery.partition.suspect_turns import SuspectTurns
+from tests.support.seeds import SEED
+
+from .drawing import Mix
+from .rounds import Rounds
+from .run import run
+
+pytestmark = pytest.mark.slow
+
+#: These mixes have broken a promise, or show a planted bug.
+FOUND = {
+    "retries take the rate": "1 ordering=key concurrency=4 rate_limit=15/m retry=endless fails",
+    "retries take a replay's rate": "1 ordering=none concurrency=4 replay.rate=0.125 fails_in_replay",
+    "slow retries": "1 ordering=key fails_slowly retry=endless",
+    "an endless killer": "1 kills",
+    "a replay has no share": "1 ordering=none rate_limit=15/m start_replay",
+    "a replay doubles a tenant's limit": "1 concurrency=4 fair_by=tenant tenant_concurrency=1 start_replay",
+    "a raised rate keeps the wait": "1 fair_by=tenant tenant_rate=10/m",
+    "max_lease counts the prefetch": "1 max_lease=30 retry=1",
+    "cleared suspects widen the search": "5 batch=30 concurrency=2 prefetch=120 retry=3 kills",
+    "a killer starves its tenant": "1 ordering=none fair_by=tenant tenant_rate=10/m workers=2 kills",
+    "a cancel keeps a slot": "10004 semantics=exactly_once prefetch_bytes=100 rejected cancel_replay",
+}
+
+
+async def violations(text):
+    return (await run(Mix.parse(text))).violations
+
+
+@pytest.mark.parametrize("text", FOUND.values(), ids=FOUND)
+async def test_a_fixed_mix_keeps_the_promises(text):
+    assert await violations(text) == []
+
+
+@pytest.mark.timeout(3_600)
+@pytest.mark.parametrize(
+    ("share", "most_rounds"),
+    [(0.8, 100), pytest.param(1.0, 1_000, marks=pytest.mark.release)],
+    ids=["most", "all"],
+)
+async def test_pairs_of_choices_keep_the_promises(share, most_rounds):
+    rounds = Rounds(SEED)
+    for _ in range(most_rounds):
+        history = await rounds.next()
+        assert not history.violations, f'to see its calls: python -m tests.mixes "{history.mix}"'
+        if rounds.share >= share:
+            return
+    pytest.fail(f"these pairs never took effect: {sorted(rounds.missing)[:20]}")
+
+
+@pytest.mark.parametrize(
+    ("owner", "method", "bug", "text"),
+    [
+        (
+            RetryShare,
+            "owed",
+            lambda self, in_flight, credits: credits,
+            "1 ordering=key fails_slowly retry=endless",
+        ),
+        (SuspectTurns, "rests", lambda self, now: False, "1 kills"),
+    ],
+    ids=["retries", "suspects"],
+)
+async def test_the_check_finds_that_bad_records_always_go_first(monkeypatch, owner, method, bug, text):
+    monkeypatch.setattr(owner, method, bug)
+    assert "progress:" in str(await violations(text))
