@@ -110,9 +110,9 @@ class GroupLimits:
             if self._needs_free_slot(session):
                 fetched.goes_first = fetched.has_backlog = True
 
-    def end_turn(self, session: Session, now: float) -> None:
+    def end_fetch(self, session: Session, now: float, *, keeps_turn: bool) -> None:
         """Pass on what a member has left of the rates."""
-        if (claimant := self._claimants.get(session)) is not None:
+        if not keeps_turn and (claimant := self._claimants.get(session)) is not None:
             for limiter in self._rates:
                 limiter.end_turns(claimant)
         self.advance(now)

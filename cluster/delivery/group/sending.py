@@ -171,7 +171,8 @@ class Sending:
         try:
             return self._fetch(reader, session, room, now)
         finally:
-            self.limits.end_turn(session, now)
+            # A member whose batch waits for credits keeps its turn, or it would begin each wait anew.
+            self.limits.end_fetch(session, now, keeps_turn=session.holder.linger_until is not None)
 
     def _allowance(self, session: Session, now: float) -> int:
         """Return how many records a member may be sent now."""
