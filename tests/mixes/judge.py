@@ -215,7 +215,11 @@ def _tenant_slots(history, ending):
     if not has_bound:
         history.unused.add(name)
     sent = _by(lambda it: it.item, (it for it in history.deliveries if it.is_replayed))
-    for it in history.handlings if not history.times_of(*_KILLS) and not history.mix.has("breaker") else ():
+    for it in (
+        history.handlings
+        if not history.times_of(*_KILLS, "seek_group") and not history.mix.has("breaker")
+        else ()
+    ):
         # The halves of a failed batch run one after the other, so only a record's first call counts.
         if it.is_replayed and (delivery := [each for each in sent[it.item] if each.at <= it.began][-1:]):
             waited = it.began - delivery[0].at

@@ -31,6 +31,8 @@ _OLD_RECORDS, _RIVALS, _PROBES = 40, 36, 4
 _COUNTS = {"fails": 8, "fails_slowly": 5, "hangs": 2, "keyless": 4, "flaky": 3, "parked": 5, "rejected": 2}
 #: After the cure, the group must finish within this many seconds.
 _DEADLINE = 3_000.0
+#: Workers count as busy if live records have filled half of their slots for this many seconds.
+_BUSY_SECONDS = 200.0
 
 
 async def run(mix):
@@ -111,9 +113,23 @@ class _Scenes:
         return {it for it in items if it.is_old == is_replayed}
 
     async def _wait_until_handled(self, *, is_replayed=False):
-        left = await self._bus.wait_until_empty(lambda: self._unhandled(is_replayed=is_replayed))
+        def waiting():
+            return (
+                [] if is_replayed and self._are_workers_busy() else self._unhandled(is_replayed=is_replayed)
+            )
+
+        left = await self._bus.wait_until_empty(waiting)
         where = "replayed" if is_replayed else "live"
         self._history.require(not left, f"progress: {len(left)} {where} records starve, such as {left[:1]}")
+
+    def _are_workers_busy(self):
+        """Tell whether live records keep the workers busy or dead, so that a replay has to wait."""
+        history, now = self._history, self._bus.clock.time()
+        since = now - _BUSY_SECONDS
+        calls = {it.call: it for it in history.handlings if it.ended > since and not it.is_replayed}.values()
+        seconds = sum(min(it.ended, now) - max(it.began, since) for it in calls)
+        crashes = sum(at > since for at in history.times_of("crash"))
+        return seconds > self._slots * _BUSY_SECONDS / 2 or crashes > most_crashes(self._mix, 3)
 
     # -- scenes -------------------------------------------------------------
 

@@ -24,6 +24,9 @@ FOUND = {
     "max_lease counts the prefetch": "1 max_lease=30 retry=1",
     "cleared suspects widen the search": "5 batch=30 concurrency=2 prefetch=120 retry=3 kills",
     "a killer starves its tenant": "1 ordering=none fair_by=tenant tenant_rate=10/m workers=2 kills",
+    "a waiting batch loses its turn": "1 semantics=at_most_once rate_limit=15/m start_replay",
+    "a partition moves too early": "30036 start=latest semantics=at_most_once concurrency=2 batch=4 "
+    "max_wait=2 prefetch=least payload where workers=3 fails unknown_type delete_group",
     "a cancel keeps a slot": "10004 semantics=exactly_once prefetch_bytes=100 rejected cancel_replay",
 }
 

@@ -72,6 +72,8 @@ class Proposing:
         self._outcomes = outcomes
         self._backoff = backoff
         self._starts: Lookups[tuple[PartitionKey, Definition], tuple[log_pb2.FlowStart, int]] = Lookups()
+        #: These partitions have to move, and their owners have not been asked for them yet.
+        self._unasked: list[PartitionKey] = []
 
     @property
     def blocked(self) -> bool:
@@ -188,7 +190,11 @@ class Proposing:
         known = state.partitions.by_key
         if state.owned:
             asked, kept = state.rebalance.review(now, partitions, known)
-            self._notifications.ask_for(asked, kept)
+            # An owner is asked only once it has been sent its settled at-most-once records. Otherwise it
+            # would release the partition, and then handle those records beside the next owner.
+            due = [key for key in {*self._unasked, *asked} if key in state.rebalance.draining]
+            self._unasked = [key for key in due if known[key].owed]
+            self._notifications.ask_for(sorted(key for key in due if not known[key].owed), kept)
         new = [key for key in partitions if key not in known]
         opens: list[log_pb2.FlowStart] = []
         if new:

@@ -325,7 +325,7 @@ class Sending:
             partition = state.partitions.get(flow.key)
             if partition is not None and partition.flow is flow:
                 partition.owed += n
-                state.rebalance_due |= partition.key in state.rebalance.draining and not partition.held
+                state.rebalance_due |= partition.key in state.rebalance.draining and not partition.owed
 
     def _take_flow_events(self, reader: Reader, now: float) -> None:
         events, self._flow_events = self._flow_events, []
