@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from typing import Any
 
 from google.protobuf.field_mask_pb2 import FieldMask
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from holdfast.cluster.state.results import topic_message
 from holdfast.cluster.state.schedules import check_unscheduled
 from holdfast.common.feature_levels import ARCHIVE, COMPACTION
 from holdfast.errors import InvalidArgumentError, LimitExceededError, TopicExistsError, UnknownTopicError
+from holdfast.settings import protection
 from holdfast.settings.topics import DEFAULT_TOMBSTONE_TTL_MS, TOPIC_LIMITS, UP_TO_100_YEARS
 from holdfast.storage import archive, delayed, groups, lineage, partitions, schemas, topics
 from holdfast.storage.port import Reader
@@ -90,12 +92,13 @@ def update_topic(context: EntryContext, op: log_pb2.UpdateTopicOp) -> log_pb2.Op
             raise InvalidArgumentError(f"a topic has no limit {name[:64]!r}", metadata={"field": "unchanged"})
     present = topic_message(old).limits
     FieldMask(paths=op.unchanged).MergeMessage(present, limits, replace_repeated_field=True)
-    # Keep optional settings if they are absent. Older clients do not know them, and must not turn compaction
-    # or archiving off by updating another limit.
+    # Keep optional settings if they are absent. Older clients do not know them, and must not turn compaction,
+    # archiving or protection off by updating another limit.
     for field, value in present.ListFields():
         if field.has_presence and not limits.HasField(field.name):
             setattr(limits, field.name, value)
     _check_limits(limits, context.limits)
+    protection.check_change(old.name, present, {field.name: value for field, value in limits.ListFields()})
     _check_compaction(old.name, limits)
     _check_archiving(context.w, old.name, limits, old)
     row = _row(old.id, old.name, old.partitions, limits, old.created_at_us)
@@ -118,6 +121,7 @@ def delete_topic(context: EntryContext, op: log_pb2.DeleteTopicOp) -> log_pb2.Op
         HoldfastError: refused, nothing was written.
     """
     row = _find(context.w, op.name)
+    protection.check_deletion(row.name, topic_message(row).limits)
     check_unscheduled(context.w, row)
     route_ops.release_topic(context, row)
     replay_ops.release_topic(context.w, row.id)
@@ -146,7 +150,9 @@ def _row(
         values["priority"] = 0
     if limits.compact_after_ms and not limits.tombstone_ttl_ms:
         values["tombstone_ttl_ms"] = DEFAULT_TOMBSTONE_TTL_MS
-    more = {field: values.pop(field) or None for field in list(values) if not hasattr(TopicRow, field)}
+    more: dict[str, Any] = {
+        name: values.pop(name) or None for name in list(values) if not hasattr(TopicRow, name)
+    }
     values["more_limits"] = topics_pb2.TopicLimits(**more).SerializeToString(deterministic=True)
     return TopicRow(id=topic_id, name=name, partitions=count, created_at_us=created_at_us, **values)
 

@@ -12,7 +12,6 @@ from typing import Any
 from holdfast import Client, Cut, GroupDefinition, GroupInfo, errors
 from holdfast.apply.kind import Change, Entries, Kind
 from holdfast.apply.toml_text import Keys, Table
-from holdfast.apply.units import Flag
 from holdfast.common.group_position import is_group_position
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.operations import counts
@@ -20,6 +19,7 @@ from holdfast.operations.former_position import before_filter_change
 from holdfast.settings.group_rules import check_together, unacked_limits, with_changes
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
+from holdfast.settings.units import Flag
 from holdfast.text.positions import is_relative
 from holdfast.text.shell import command
 

@@ -14,7 +14,7 @@ from holdfast.apply.groups import Groups
 from holdfast.apply.kind import Change, Entries, Kind
 from holdfast.apply.schemas import Schemas
 from holdfast.apply.toml_text import Keys, Table
-from holdfast.apply.units import Binary, Flag, Headers, Interval, Json
+from holdfast.apply.units import Binary, Headers, Interval, Json
 from holdfast.common.identities import Action
 from holdfast.operations import counts
 from holdfast.settings import losses, units
@@ -43,6 +43,14 @@ class _Topics(Kind):
             self.check(self.describe(await bus.topic(name)), change.wanted)
         arguments.pop(PARTITIONS.name, None)
         return self.describe(await bus.change_topic(name, **arguments))
+
+    def can_reset(self, key: str) -> bool:
+        # An old or reverted file must not end the protection by omitting it.
+        return key != "protected" and super().can_reset(key)
+
+    def omission(self, keys: Keys, key: str, value: Any) -> str:
+        advice = "; add it to the file, or write protected = false" if key == "protected" else ""
+        return super().omission(keys, key, value) + advice
 
     def is_under_way(self, change: Change, present: Table | None) -> bool:
         # The audit topic can appear at any moment, because the brokers create it at the first audited change.
@@ -210,7 +218,7 @@ KINDS: dict[str, Kind] = {
         _key("every", Interval()),
         _key("timezone", units.Unit(), "UTC"),
         _key("missed", units.Unit(), "once"),
-        _key("paused", Flag(), False),
+        _key("paused", units.Flag(), False),
         _key("key", Binary()),
         _key("value", Binary()),
         _key("headers", Headers(), ()),

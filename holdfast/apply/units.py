@@ -10,15 +10,6 @@ from holdfast.settings.units import Seconds, Unit
 from holdfast.text.durations import parse_duration_us
 
 
-class Flag(Unit):
-    """Converts true or false."""
-
-    def read(self, given: object) -> Any:
-        if not isinstance(given, bool):
-            raise ValueError("expected true or false, without quotes")
-        return given
-
-
 class Interval(Seconds):
     """Converts the interval of a schedule, which brokers count in microseconds."""
 

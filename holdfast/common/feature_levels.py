@@ -123,3 +123,4 @@ ANY_LETTER_LIMIT = Feature(9, "a dead-letter topic with a small size limit needs
 #: A dead letter says that it was made of a dead letter, and groups skip and count it behind a pattern.
 NESTED_LETTERS = Feature(9, "skipping dead letters of dead letters needs")
 SPREAD_MERGES = Feature(9, "spreading merged transactions needs")
+PROTECTION = Feature(9, "protected topics need", "limits.protected", (False,))

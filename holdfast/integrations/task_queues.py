@@ -15,6 +15,7 @@ from typing import Any
 from holdfast import GroupDefinition, Retry, SyncClient, TopicInfo, connect_sync
 from holdfast.errors import (
     ConfigurationError,
+    FailedPreconditionError,
     GroupConflictError,
     PermissionDeniedError,
     UnknownGroupError,
@@ -118,7 +119,7 @@ class TaskQueues:
             self._apply_attempts(name)
             if self.options.retention is not None and retention_ms != self.options.retention_ms:
                 self.bus.change_topic(name, retention_ms=self.options.retention_ms)
-        except PermissionDeniedError as error:
+        except (PermissionDeniedError, FailedPreconditionError) as error:
             logger.warning("queue %s keeps its earlier attempts and retention: %s", name, error)
         if self.options.retention is None:
             effect = "keeps handled tasks forever, which can fill the disk"

@@ -13,12 +13,13 @@ class Loss(NamedTuple):
     follows: Callable[[Any, Any], object]
 
 
-def _tightens(old: int, new: int) -> bool:
+def tightens(old: int, new: int) -> bool:
+    """Tell whether a limit, which 0 turns off, is turned on or lowered."""
     return new > 0 and (old == 0 or new < old)
 
 
-OLD_RECORDS = Loss("removes old records, read or not", _tightens)
-REPLACED_RECORDS = Loss("removes records that have a later record of their key", _tightens)
+OLD_RECORDS = Loss("removes old records, read or not", tightens)
+REPLACED_RECORDS = Loss("removes records that have a later record of their key", tightens)
 TOMBSTONES = Loss("removes tombstones sooner, so slow readers miss deletions", lambda old, new: 0 < new < old)
 KEYS = Loss("forgets idempotency keys, so late repeats are stored again", lambda old, new: new < old)
 SOURCES = Loss("stops reading the topics that are no longer listed", lambda old, new: set(old) - set(new))

@@ -102,5 +102,12 @@ TOPIC_LIMITS = (
         feature=feature_levels.ARCHIVE._replace(field="limits.archive_after_ms", harmless=(0,)),
         written="archive_after",
     ),
+    Setting(
+        "protected",
+        units.Flag(),
+        "Refuse to delete the topic, to shorten its retention, or to begin compacting it.",
+        default=False,
+        feature=feature_levels.PROTECTION,
+    ),
 )
 TOPIC_SETTINGS = {each.name: each for each in (PARTITIONS, *TOPIC_LIMITS)}

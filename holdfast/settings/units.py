@@ -110,6 +110,22 @@ class Choice(Unit):
         return next((word for word, number in self.numbers.items() if number == value), None)
 
 
+class Flag(Unit):
+    """Converts true or false."""
+
+    metavar = "true|false"
+
+    def read(self, given: object) -> Any:
+        if not isinstance(given, bool):
+            raise ValueError("expected true or false, without quotes")
+        return given
+
+    def to_wire(self, value: Any) -> Any:
+        if not isinstance(value, bool):
+            raise ValueError(f"must be True or False, not {value!r}")
+        return value
+
+
 class Count(Unit):
     """Converts a whole number."""
 

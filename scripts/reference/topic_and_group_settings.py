@@ -18,6 +18,16 @@ column gives the [feature level](../operate/upgrading.md) that the cluster needs
 `create_topic` and `change_topic` take these settings. In Python, 0 or an empty list stands for `none`.
 
 {topics}
+### Protected topics
+
+The brokers refuse to delete a protected topic, and to turn on or lower its `retention`, `retention_size` or
+`compact_after`. Its present limits still apply, and an [erase](../operate/erase.md) still works. A
+repartitioning protects the new topic too.
+
+To make such a change, first remove the setting in a separate change:
+`holdfast topic update TOPIC --no-protected`, or `protected = false` in the set-up file. A request or a file
+that omits the setting keeps it, even with `apply --strict`.
+
 ### Groups
 
 These settings are the fields of `GroupDefinition`, where a plain number for a duration counts seconds.

@@ -88,7 +88,7 @@ def test_defaults_and_bounds_are_read_as_they_are_written(setting):
         assert setting.parse(setting.format(value)) == value
         assert not setting.surprise(setting.format(value))
     beyond = [setting.unit.format(setting.bounds[1] + 1)] if setting.bounds else []
-    for wrong in (True, {"a": 1}, [1], *beyond):
+    for wrong in ("true" if setting.default is False else True, {"a": 1}, [1], *beyond):
         with pytest.raises(ValueError, match=r"expected|must be text|out of range"):
             setting.parse(wrong)
 

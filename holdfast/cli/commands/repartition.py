@@ -13,6 +13,7 @@ from holdfast.cli.framework.options import Group
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Result
+from holdfast.settings.protection import unprotect_command
 from holdfast.text import shell
 from holdfast.text.sizes import counted
 
@@ -110,7 +111,10 @@ def status(
     if later:
         lines += [f"before {old} is deleted:", *(f"  {each}" for each in later)]
     elif not first:
-        lines += [f"{old} may be deleted:", f"  {shell.command('topic delete', old)}"]
+        lines += [f"{old} may be deleted:"]
+        if session.call(lambda bus: bus.topic(old, timeout=session.timeout)).protected:
+            lines += [f"  {unprotect_command(old)}"]
+        lines += [f"  {shell.command('topic delete', old)}"]
         lines += [f"  {shell.command('route delete', found.route)}"]
     if found.stays_behind:
         lines += [f"stays behind in {old}:", *(f"  {each}" for each in found.stays_behind)]

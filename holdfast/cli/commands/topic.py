@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -14,7 +14,8 @@ from holdfast.cli.framework.options import Topic, Yes
 from holdfast.cli.framework.setting_options import parse_options, setting_options
 from holdfast.cli.output.printing import attributes, note
 from holdfast.cli.output.results import Note, Result, Table, Text
-from holdfast.errors import FailedPreconditionError, PermissionDeniedError, UnknownTopicError
+from holdfast.errors import FailedPreconditionError, HoldfastError, PermissionDeniedError, UnknownTopicError
+from holdfast.settings import protection
 from holdfast.settings.topics import PARTITIONS, TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.text import shell
 from holdfast.text.durations import human_duration
@@ -87,6 +88,8 @@ def update(
     from holdfast.operations.counts import of_topic_change
 
     may_delete = any(changes.get(each.name) for each in TOPIC_LIMITS if each.loss)
+    if may_delete:
+        _check_first(session, name, lambda topic: protection.check_change(name, topic, changes))
     if may_delete and (lost := counting(session, lambda bus: of_topic_change(bus, name, changes))()):
         confirm(yes, f"this {lost}", f"Change topic {name}?", "nothing was changed", count=lambda: lost)
     return _result(session.call(lambda bus: _update(bus, name, changes, session.timeout)))
@@ -115,12 +118,23 @@ def delete(session: Session, name: Topic, yes: Yes = False) -> Result:
         await _note_affected_groups(bus, name, session.timeout)
         return await of_topic_deletion(bus, name)
 
+    def check_and_count() -> str:
+        _check_first(session, name, lambda topic: protection.check_deletion(name, topic))
+        return counting(session, count)()
+
     what = f"{name} with all its records"
-    confirm(
-        yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted", count=counting(session, count)
-    )
+    confirm(yes, f"this deletes {what}", f"Delete {what}?", "nothing was deleted", count=check_and_count)
     session.call(lambda bus: bus.delete_topic(name, timeout=session.timeout))
     return Result({"deleted": name}, f"deleted {name}")
+
+
+def _check_first(session: Session, name: str, check: Callable[[TopicInfo], None]) -> None:
+    """Raise the refusal of a protected topic now, instead of announcing a loss that will not happen."""
+    try:
+        topic = session.call(lambda bus: bus.topic(name, timeout=session.timeout))
+    except HoldfastError:
+        return  # The change itself reports the error, and the brokers check the protection anyway.
+    check(topic)
 
 
 async def _note_affected_groups(bus: Client, topic: str, timeout: float) -> None:
@@ -184,6 +198,7 @@ def _as_dict(topic: TopicInfo) -> dict[str, Any]:
     found: dict[str, Any] = {
         "name": topic.name,
         **{name: getattr(topic, name) or None for name in TOPIC_SETTINGS},
+        "protected": topic.protected,
         "backlog": limits_as_dicts(topic) or None,
         "created_at": topic.created_at.isoformat(),
     }
@@ -220,6 +235,8 @@ def _describe(topic: TopicInfo) -> Iterator[Text]:
         kept += f"; idempotency keys are remembered for {human_duration(topic.idempotency_ttl_ms)}"
     if topic.priority != "normal":
         kept += f"; priority {topic.priority}"
+    if topic.protected:
+        kept += "; protected"
     yield f"{topic.name}: {topic.partitions} {many}; {kept}"
     yield from describe_limits(topic)
     if topic.partition_info:

@@ -12,7 +12,7 @@ from holdfast.cli.framework.command import add_options
 from holdfast.cli.framework.times import parsing
 from holdfast.cli.output.printing import note
 from holdfast.settings.setting import Setting
-from holdfast.settings.units import Choice
+from holdfast.settings.units import Choice, Flag
 
 
 def setting_options(settings: Mapping[str, Setting], *, creates: bool) -> Callable[[Any], Any]:
@@ -43,13 +43,18 @@ def _parameter(setting: Setting, creates: bool) -> inspect.Parameter:
         setting.fixed and "It cannot be changed later.",
         creates and setting.default and f"Default: {setting.format(setting.default)}.",
     )
-    option = typer.Option(
-        *(setting.flags or [setting.option]),
-        metavar=unit.metavar,
-        help=" ".join(sentence for sentence in sentences if sentence),
-        autocompletion=(lambda: unit.metavar.split("|")) if isinstance(unit, Choice) else None,
-    )
-    kind = Annotated[list[str] | None, option] if unit.is_list else Annotated[str | None, option]
+    text = " ".join(sentence for sentence in sentences if sentence)
+    if isinstance(unit, Flag):
+        both = f"{setting.option}/--no-{setting.option.removeprefix('--')}"
+        kind: Any = Annotated[bool | None, typer.Option(both, help=text, show_default=False)]
+    else:
+        option = typer.Option(
+            *(setting.flags or [setting.option]),
+            metavar=unit.metavar,
+            help=text,
+            autocompletion=(lambda: unit.metavar.split("|")) if isinstance(unit, Choice) else None,
+        )
+        kind = Annotated[list[str] | None, option] if unit.is_list else Annotated[str | None, option]
     return inspect.Parameter(
         setting.key, inspect.Parameter.POSITIONAL_OR_KEYWORD, default=None, annotation=kind
     )

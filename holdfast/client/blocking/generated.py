@@ -181,6 +181,7 @@ class BlockingCalls:
         compact_after_ms: Milliseconds | None = None,
         tombstone_ttl_ms: Milliseconds | None = None,
         archive_after_ms: Milliseconds | None = None,
+        protected: bool | None = None,
         timeout: Duration | None = None,
     ) -> TopicInfo:
         """Change the given settings of a topic, and keep the others.
@@ -194,8 +195,10 @@ class BlockingCalls:
             priority: brokers apply it at once, but an open client may keep queueing the topic's records with
                 those of the old priority.
             archive_after_ms: with 0, no further records move, and archived records stay readable.
+            protected: False removes the protection, but only for later calls.
 
         Raises:
+            FailedPreconditionError: the topic is protected, and the change would remove records.
             UnknownTopicError: the topic does not exist.
             InvalidArgumentError: a value exceeds a limit of the cluster.
         """
@@ -211,6 +214,7 @@ class BlockingCalls:
                 compact_after_ms=compact_after_ms,
                 tombstone_ttl_ms=tombstone_ttl_ms,
                 archive_after_ms=archive_after_ms,
+                protected=protected,
                 timeout=timeout,
             )
         )
@@ -359,6 +363,7 @@ class BlockingCalls:
         compact_after_ms: Milliseconds = 0,
         tombstone_ttl_ms: Milliseconds = 0,
         archive_after_ms: Milliseconds = 0,
+        protected: bool = False,
         if_not_exists: bool = False,
         timeout: Duration | None = None,
     ) -> TopicInfo:
@@ -381,6 +386,8 @@ class BlockingCalls:
                 records of its key were removed. 0 means a day.
             archive_after_ms: move records of this age to the location of ``set_archive``, where they stay
                 readable. 0 means never. A compacted topic cannot be archived.
+            protected: brokers refuse to delete the topic, to shorten its retention, or to begin compacting
+                it. An erase still works.
             if_not_exists: accept an existing topic with the same number of partitions. The topic keeps its
                 settings. The client logs a warning if a setting that you passed differs.
 
@@ -401,6 +408,7 @@ class BlockingCalls:
                 compact_after_ms=compact_after_ms,
                 tombstone_ttl_ms=tombstone_ttl_ms,
                 archive_after_ms=archive_after_ms,
+                protected=protected,
                 if_not_exists=if_not_exists,
                 timeout=timeout,
             )
@@ -511,6 +519,7 @@ class BlockingCalls:
         """Delete a topic, its records, and the offsets groups hold in it.
 
         Raises:
+            FailedPreconditionError: the topic is protected, or a schedule or a route needs it.
             UnknownTopicError: the topic does not exist.
         """
         self._inner.run(self._client.delete_topic(name, timeout=timeout))
@@ -1744,8 +1753,8 @@ class BlockingCalls:
         """Replace a topic's settings, and reset omitted settings to their defaults.
 
         This call is deprecated: ``change_topic`` takes the same arguments and keeps omitted settings.
-        ``update_topic`` keeps omitted settings only for compaction and the archive, and logs a warning when
-        it resets any other.
+        ``update_topic`` keeps omitted settings only for compaction, the archive and ``protected``, and logs a
+        warning when it resets any other.
 
         Raises:
             UnknownTopicError: the topic does not exist.

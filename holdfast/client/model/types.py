@@ -475,6 +475,7 @@ class TopicInfo:
     compact_after_ms: int = 0
     tombstone_ttl_ms: int = 0
     archive_after_ms: int = 0
+    protected: bool = False
 
 
 @dataclass(frozen=True, slots=True)

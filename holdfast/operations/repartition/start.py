@@ -6,6 +6,7 @@ from holdfast import Client, RouteInfo
 from holdfast.common.repartitioning import route_name
 from holdfast.conditions import KeyExpression
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnknownRouteError
+from holdfast.settings.protection import unprotect_command
 from holdfast.settings.topics import TOPIC_LIMITS
 from holdfast.text.shell import command
 
@@ -33,9 +34,10 @@ async def start(
     if route is None:
         await _check_unused(bus, new, routes)
     elif (route.topics, route.to, route.new_key, route.dead_letter) != ((old,), new, new_key, dead_letter):
+        unprotect = f", `{unprotect_command(route.to)}`" if source.protected else ""
         raise FailedPreconditionError(
             f"{old} is already being copied into {route.to} with other options. If no group has moved, you "
-            f"can start again after `{command('route delete', name)}` and "
+            f"can start again after `{command('route delete', name)}`{unprotect} and "
             f"`{command('topic delete', route.to)}`"
         )
     settings = {each.name: getattr(source, each.name) for each in TOPIC_LIMITS}

@@ -249,6 +249,13 @@ def test_workers_name_the_retention_and_publishers_warn_before_it_ends(
     assert "has waited 0:31:00 and is lost after 1:00:00" in caplog.text
 
 
+def test_a_worker_starts_although_its_protected_queue_keeps_a_longer_retention(bus, endpoint, prefix, caplog):
+    options = QueueOptions(address=endpoint, prefix=prefix)
+    bus.change_topic(TaskQueues(options).prepare_worker("q"), protected=True)
+    TaskQueues(replace(options, retention=timedelta(hours=1))).prepare_worker("q")
+    assert "is protected" in caplog.text
+
+
 def test_a_worker_sets_its_attempts_without_undoing_another_change(bus, endpoint, prefix, monkeypatch):
     options = QueueOptions(address=endpoint, prefix=prefix)
     name = TaskQueues(options).prepare_worker("q")
