@@ -124,6 +124,7 @@ class Operator:
             position = await self._client.group_position(GROUP)
             await self._client.seek_group(GROUP, None, "latest")
             await self._bus.advance(BACKOFF)
+            self._note("seek_group")
             await self._client.seek_group(GROUP, None, position)
         else:
             await self._client.seek_group(GROUP, None, "latest")

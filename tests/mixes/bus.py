@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import random
+from dataclasses import replace
+from functools import partial
+
 from holdfast.cluster.names import replay_of
 from holdfast.testing import TestBus
 from tests.support.scheduler_kit import unpack
@@ -16,12 +20,14 @@ _PATIENCE = 600.0
 
 
 class WatchedBus(TestBus):
-    """Serves live members first, replays first, or all members in a new order each time."""
+    """Serves live members first, replays first, or all members in an order that keeps changing."""
 
-    def __init__(self, client, history, rng):
+    def __init__(self, client, history):
+        # A transaction's id chooses the partition of its records without keys.
+        client._effects = replace(client._effects, transaction_id=partial(random.Random(0).randbytes, 16))
         super().__init__(client)
         self._history = history
-        self._arrange = rng.choice((lambda runners: None, list.reverse, rng.shuffle))
+        self._order = random.Random(history.mix.seed).choice(("live first", "replays first", "changing"))
         self._watch()
 
     def restart_broker(self):
@@ -48,8 +54,10 @@ class WatchedBus(TestBus):
 
     def _living(self):
         runners = super()._living()
-        self._arrange(runners)
-        return runners
+        if self._order == "changing":
+            # The order follows the virtual time, because the number of turns depends on the real time.
+            random.Random(f"{self._history.mix.seed} {self.clock.time():.1f}").shuffle(runners)
+        return runners[::-1] if self._order == "replays first" else runners
 
     def _watch(self):
         live, history = self._broker.live, self._history

@@ -48,7 +48,10 @@ def _by(key, things):
 
 def _takes_records_back(history):
     """Tell whether the leader may have taken records from a worker that was still handling them."""
-    return history.mix.has("max_lease") and history.mix.has("hangs") and not history.mix.has("timeout")
+    has = history.mix.has
+    # The leader sees no outcome while a worker retries a slow batch in halves.
+    has_long_calls = (has("hangs") and not has("timeout")) or (has("batch") and has("hangs", "fails_slowly"))
+    return has("max_lease") and has_long_calls
 
 
 def _outcomes(history, ending):
@@ -92,6 +95,8 @@ def _order(history, ending):
         for first, second in pairwise(handlings):
             is_apart = first.call == second.call or first.ended <= second.began
             is_cut_off = any(first.began <= at <= first.ended for at in seeks)
+            # A record without a queue can run twice at once after a seek, because nothing holds it back.
+            is_cut_off |= bool(seeks) and history.queue_of(first.item) == first.item.id
             history.require(is_apart or is_cut_off, f"order: {second.item} ran beside {first.item}")
         offsets = [it.item.offset for it in handlings if it.outcome == "ok" and not it.item.is_given_up]
         firsts = list(dict.fromkeys(offsets))
@@ -215,11 +220,9 @@ def _tenant_slots(history, ending):
     if not has_bound:
         history.unused.add(name)
     sent = _by(lambda it: it.item, (it for it in history.deliveries if it.is_replayed))
-    for it in (
-        history.handlings
-        if not history.times_of(*_KILLS, "seek_group") and not history.mix.has("breaker")
-        else ()
-    ):
+    # After these events, a call that the leader no longer counts may still have the worker's slot.
+    is_blind = history.times_of(*_KILLS, "seek_group") or _takes_records_back(history)
+    for it in () if is_blind or history.mix.has("breaker") else history.handlings:
         # The halves of a failed batch run one after the other, so only a record's first call counts.
         if it.is_replayed and (delivery := [each for each in sent[it.item] if each.at <= it.began][-1:]):
             waited = it.began - delivery[0].at

@@ -39,7 +39,7 @@ async def run(mix):
     """Run a mix, and return its history with all violations."""
     history, rng = History(mix), random.Random(mix.seed)
     client = holdfast.connect("broker.invalid:7450")
-    async with WatchedBus(client, history, random.Random(mix.seed)) as bus:
+    async with WatchedBus(client, history) as bus:
         await _Scenes(client, bus, history, rng).play()
     return history
 
