@@ -97,3 +97,14 @@ async def test_two_workers_do_not_leave_a_partition_to_each_other(client, test, 
     await publish_at_once(client, 2)
     await test.advance(30)
     assert sorted(test.attempts("g")) == [1, 1, 2, 2]
+
+
+async def test_a_hanging_call_is_not_excused_by_calls_that_it_cannot_have_waited_for(client, test, start):
+    await start(lambda record: 600 if record.value == b"hangs" else 0.01, partitions=64, concurrency=4)
+    async with client.transaction() as transaction:
+        transaction.publish("t", b"hangs", "hangs")
+        transaction.publish("t", b"waits", "hangs")
+    for number in range(3):
+        await test.advance(0.4 * LONGEST)
+        await test.publish("t", b"quick", str(number))
+    assert b"hangs" in [letter.value for letter in test.dead_letters("dead")]

@@ -21,16 +21,14 @@ class _Mark:
         lease: the last of the leases.
         first: when the first of the leases began.
         start: the latest time at which their records may have begun.
-        turns: how many outcomes of later leases, or of the other stream, the records may wait for. It is None
-            if the records began at once.
-        passed: how many such outcomes have come since the last outcome of these leases or of earlier ones.
+        turns: how many more outcomes of later leases, or of the other stream, the records may wait for. It is
+            None if the records began at once.
     """
 
     lease: int
     first: float
     start: float
     turns: int | None
-    passed: int = 0
 
 
 class Ages:
@@ -51,17 +49,21 @@ class Ages:
             first, turns = merged.first, merged.turns if turns is None else turns
         self._marks.append(_Mark(lease, first, now, turns))
 
-    def restart(self, lease: int | None, now: float) -> None:
-        """Note the end of a call of a lease, or with None of the other stream, which has freed a slot."""
+    def restart(self, lease: int | None, now: float, turns: int = 0) -> None:
+        """Note the end of a call of a lease, or with None of the other stream, which has freed a slot.
+
+        Args:
+            turns: how many outcomes the records behind that call may wait for from now on.
+        """
         if not (lease or self._has_claims):
             lease = None  # An ack without a lease number must not hide a hanging call for ever.
         for mark in self._marks:
             if mark.turns is None:
                 continue
             if lease is not None and mark.lease >= lease:
-                mark.start, mark.passed = now, 0
-            elif mark.passed < mark.turns and mark.start < now:
-                mark.start, mark.passed = now, mark.passed + 1
+                mark.start, mark.turns = now, turns
+            elif mark.turns and mark.start < now:
+                mark.start, mark.turns = now, mark.turns - 1
 
     def age_of(self, lease: int, now: float) -> float:
         """Return about how many seconds ago a lease began, or 0 if it is not tracked."""

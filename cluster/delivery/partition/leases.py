@@ -71,6 +71,8 @@ class Holder:
     linger_until: float | None = None
     #: The start times of the leases, which are used to enforce ``max_lease_ms``.
     ages: Ages = field(default_factory=Ages)
+    #: At most this many ordered partitions take turns in the member. It is 0 without such ordering.
+    owned: int = 0
     #: The approximate times of all deliveries, which let a diagnosis name a stuck record.
     handouts: HandoutTimes = field(default_factory=HandoutTimes)
     #: The partition, offset and start of the member's oldest call on its previous stream.
@@ -88,20 +90,21 @@ class Holder:
     def note_outcome(self, lease: int, now: float) -> None:
         """Note the end of a call, for which the member's prefetched records may have waited."""
         self.handouts.restart(lease, now)
-        self.ages.restart(lease, now)
+        self.ages.restart(lease, now, self._turns)
         if self.beside is not None:
             self.beside.ages.restart(None, now)
 
     def note_lease(self, lease: int, now: float, longest: float, owned: int) -> None:
-        """Begin to time a lease whose records are in flight, against ``longest`` seconds.
+        """Begin to time a lease whose records are in flight, against ``longest`` seconds."""
+        self.owned, held = owned, self.in_flight
+        is_prefetch = held + self.held_beside > self.share.calls or (owned > 0 and held > 1)
+        self.ages.note(lease, now, longest, self._turns if is_prefetch and not self.settles_whole else None)
 
-        Args:
-            owned: at most this many ordered partitions take turns in the member; 0 without such ordering.
-        """
-        calls, others = self.share.calls, self.held_beside
-        is_prefetch = self.in_flight + others > calls or (owned > 0 and self.in_flight > 1)
-        turns = (owned if owned > calls else 0) + others
-        self.ages.note(lease, now, longest, turns if is_prefetch and not self.settles_whole else None)
+    @property
+    def _turns(self) -> int:
+        """Return how many calls of other partitions or of the other stream a record may wait for now."""
+        partitions, others = min(self.owned, self.in_flight), self.held_beside
+        return partitions + others if partitions + others > self.share.calls else others
 
     @property
     def held_beside(self) -> int:
