@@ -175,6 +175,12 @@ def _limit_at(history, name, at):
     return max((since, size) for since, each, size in history.limits if each == name and since <= at)
 
 
+def _may_be_suspect(history, delivery):
+    """Tell whether a worker has died between an earlier delivery of a record and this one."""
+    first = next(it.at for it in history.deliveries if it.item is delivery.item)
+    return any(first <= at <= delivery.at for at in history.times_of(*_KILLS))
+
+
 def _rates(history, ending):
     """Check each rate for live and replayed records together (promises 11 and 20), and that it has bound."""
     resets = history.times_of("change_leader", "delete_group")
@@ -190,7 +196,7 @@ def _rates(history, ending):
                 since, rate = _limit_at(history, name, second.at)
                 # A suspect does not wait for its tenant's rate, and a new leader allows one more burst.
                 is_excused = name == "tenant_rate" and any(
-                    at <= second.at for at in history.times_of(*_KILLS)
+                    _may_be_suspect(history, it) for it in (first, second)
                 )
                 is_excused |= any(first.at <= at <= second.at for at in (since, *resets))
                 if rate and not is_excused:
