@@ -34,7 +34,7 @@ class GroupLimits:
         self._tenants = state.partitions.limits
         self._is_replay = self._tenants.claimant.is_replay
         self._claimants: dict[Session, Claimant] = {}
-        self._shared.groups[self] = self._wake_freed
+        self._shared.groups[state.name] = self._wake_freed
 
     @property
     def _rates(self) -> tuple[Limiter, ...]:
@@ -72,7 +72,9 @@ class GroupLimits:
         for session in list(self._claimants):
             self.remove(session)
         self._shared.tenants.leave(self._tenants.claimant)
-        del self._shared.groups[self]
+        # A rebuilt group has already taken the place of this one.
+        if self._shared.groups[self._state.name] == self._wake_freed:
+            del self._shared.groups[self._state.name]
         if not self._shared.groups:
             del self._state.context.shared_limits[live_group(self._state.name)]
 
@@ -90,10 +92,19 @@ class GroupLimits:
         wanted = min(wanted, most := self._most_held(session))
         if most <= 0 and self._needs_free_slot(session):
             self._await_slot(session)
+        # A turn at the group's rate also counts at the replay's rate. Otherwise the members could pass the
+        # two turns around for ever, without one of them having both.
+        has_turn = self._shared.whole.has_turn(WHOLE, claimant)
         for limiter in self._rates:
-            if wanted > 0 and not (wanted := min(wanted, limiter.room(WHOLE, claimant))):
+            room = limiter.free(WHOLE) if has_turn else limiter.room(WHOLE, claimant)
+            if wanted > 0 and not (wanted := min(wanted, room)):
                 limiter.wait(WHOLE, claimant)
         return max(wanted, 0)
+
+    def is_waiting(self, session: Session) -> bool:
+        """Tell whether a member waits for a rate, which will wake that member."""
+        claimant = self._claimants.get(session)
+        return claimant is not None and any(limiter.is_waiting(WHOLE, claimant) for limiter in self._rates)
 
     def retries_first(self, session: Session) -> int:
         """Return how many retries may go before first attempts in a member's next delivery."""
@@ -157,9 +168,9 @@ class GroupLimits:
 
     def _resume(self, session: Session, _account: int) -> int:
         """Wake a member that has waited for a rate, and return how many records it could take."""
+        session.notify()  # Even a member that takes nothing now has to join ``Turns`` again.
         if not (session.accepts_records and session.holder.takes and self._may_have(session)):
             return 0
-        session.notify()
         return max(min(session.holder.credits, self._most_held(session)), 0)
 
     def _wake_freed(self) -> None:
@@ -183,4 +194,9 @@ class GroupLimits:
 
     def lasts_until(self) -> float:
         """Return the time until which the group must stay in memory, or its rates would begin anew."""
-        return max(limiter.lasts_until() for limiter in (*self._rates, self._shared.tenants))
+        shared, replay = self._shared, self._state.replay
+        # The last group keeps the shared rates. Otherwise live records would keep each finished replay.
+        kept = [shared.whole, shared.tenants] if len(shared.groups) == 1 else []
+        if replay is not None:
+            kept.append(replay.limiter)
+        return max((limiter.lasts_until() for limiter in kept), default=0.0)

@@ -265,7 +265,7 @@ class LiveGroups:
         """Mark a stream as waiting for ``notify``, after it has looked for records."""
         group = self._of.get(session)
         if group is not None:
-            group.sending.turns.wait(session)
+            group.sending.wait(session)
 
     def stop_waiting(self, session: Session) -> None:
         """Mark a stream as no longer waiting."""
@@ -492,6 +492,10 @@ class LiveGroups:
             group.forget()
             del self.groups[group.name]
             self._next.pop(group.name, None)
+            # This group's timer may have been the only one for the limits that it shared.
+            for name in list(group.state.shared_limits.groups):
+                if name in self.groups:
+                    self._after(self.groups[name], now)
             return
         at = group.next_time(now)
         if at is not None and at <= now:

@@ -24,6 +24,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.names import replay_of
+from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.replay_view import find_replay
 from holdfast.errors import (
@@ -33,6 +34,7 @@ from holdfast.errors import (
     UnavailableError,
     UnknownTopicError,
 )
+from holdfast.storage import groups
 from holdfast.storage.bits import CHUNK_BITS
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -153,6 +155,10 @@ class Loading:
             state.replay = Replaying(replay)
             state.offer = bus_pb2.ReplayOffer(name=replay.name, id=replay.row.id)
         state.replay.follow(replay.row)
+        # The replay's own definition may be outdated, because only the latest replay follows its group.
+        row = groups.read(reader, replay.group)
+        if row is not None and (live := definition_of(row)) is not None:
+            state.apply_limits(live)
         self._settling.counts_handled = replay.row.counted
         self._notifications.wake()
         if isinstance(topics, HoldfastError):

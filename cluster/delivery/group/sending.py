@@ -214,6 +214,13 @@ class Sending:
         self.settle_first(session, fetched, now)
         return None
 
+    def wait(self, session: Session) -> None:
+        """Let a stream wait for records. One that waits for a rate is not woken for each delivery."""
+        if self.limits.is_waiting(session):
+            self.turns.pass_on(session)
+        else:
+            self.turns.wait(session)
+
     def _end_turn(self, session: Session, fetched: Fetched | None) -> None:
         """End a member's turn unless its scan is unfinished, and wake the next if records may be left."""
         holder = session.holder

@@ -14,14 +14,14 @@ class SharedLimits:
 
     Attributes:
         whole, tenants: the limiters of the whole group and of its tenants.
-        groups: for each of those groups, a function that wakes the members whose tenants may go on.
+        groups: by the name of each such group, a function that wakes the members whose tenants may go on.
         holders: the holder of each member, by its id and whether the stream is that of the replay.
         awaits_slot: the replay's stream of each member whose slots are all taken.
     """
 
     def __init__(self) -> None:
         self.whole, self.tenants = Limiter(), Limiter()
-        self.groups: dict[object, Callable[[], None]] = {}
+        self.groups: dict[str, Callable[[], None]] = {}
         self.holders: dict[tuple[str, bool], Holder] = {}
         self.awaits_slot: dict[str, Session] = {}
 

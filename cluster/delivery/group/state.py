@@ -97,12 +97,17 @@ class GroupState:
         )
 
     def redefine(self, definition: Definition) -> None:
-        """Adopt a definition, and apply its limits."""
+        """Adopt a definition. A live group also applies its limits."""
         self.definition = definition
-        self.shared_limits.whole.redefine(Rate.of(definition.rate_limit, definition.rate_limit_seconds))
-        self.partitions.limits.redefine(definition)
+        if live_group(self.name) == self.name:
+            self.apply_limits(definition)
         for partition in self.partitions:
             partition.flow.redefine(definition)
+
+    def apply_limits(self, live: Definition) -> None:
+        """Apply the limits in the live group's definition, which also hold for its replays."""
+        self.shared_limits.whole.redefine(Rate.of(live.rate_limit, live.rate_limit_seconds))
+        self.partitions.limits.redefine(live)
 
     def warn_members(self, notice: bus_pb2.Notice) -> None:
         """Send a warning to all members, and keep it for the next call of ``Receive``."""

@@ -123,8 +123,22 @@ class Limiter:
             return UNLIMITED
         turn = self._turns.get(account)
         if turn is not None and self.now < turn.until:
-            return self._free(account) if claimant in turn.claimants else 0
-        return 0 if account in self._waiting else self._free(account)
+            return self.free(account) if claimant in turn.claimants else 0
+        return 0 if account in self._waiting else self.free(account)
+
+    def free(self, account: int) -> int:
+        """Return how many records the limit allows now, whoever waits for them."""
+        slots = self.concurrency - self.held.get(account, 0) if self.concurrency else UNLIMITED
+        by_rate = self._history.available(account, self.rate, self.now) if self.rate.interval else UNLIMITED
+        return max(min(slots, by_rate), 0)
+
+    def has_turn(self, account: int, claimant: Claimant) -> bool:
+        """Tell whether an account is reserved for a claimant."""
+        return account in self._turns and claimant in self._turns[account].claimants
+
+    def is_waiting(self, account: int, claimant: Claimant) -> bool:
+        """Tell whether a claimant is queued for an account, and so will be resumed."""
+        return claimant in self._waiting.get(account, ())
 
     def has_slot(self, account: int) -> bool:
         """Tell whether an account is below its concurrency limit."""
@@ -231,7 +245,7 @@ class Limiter:
         waiting = self._waiting.get(account)
         if waiting and self.has_slot(account) and self._ready_at(account) <= self.now:
             self._turns.pop(account, None)
-            turn, left = _Turn(self.now + _TURN_SECONDS), self._free(account)
+            turn, left = _Turn(self.now + _TURN_SECONDS), self.free(account)
             is_replays_turn = self._live_lead.get(account, 0) >= _LIVE_PER_REPLAYED
             for claimant in sorted(waiting, key=lambda it: it.is_replay != is_replays_turn):
                 if left <= 0:
@@ -249,11 +263,6 @@ class Limiter:
         self._check(account)
 
     # -- counting ---------------------------------------------------------------
-
-    def _free(self, account: int) -> int:
-        slots = self.concurrency - self.held.get(account, 0) if self.concurrency else UNLIMITED
-        by_rate = self._history.available(account, self.rate, self.now) if self.rate.interval else UNLIMITED
-        return max(min(slots, by_rate), 0)
 
     @property
     def _most_at_once(self) -> int:
