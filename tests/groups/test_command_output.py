@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from holdfast import ReplayInfo
 from holdfast.cli.output.groups import describe_retries, group_result, retry_dict
+from holdfast.cli.output.replays import replay_result
 from holdfast.cli.output.results import Result, output_format, print_text
 from holdfast.client.model.groups import (
     GroupDefinition,
@@ -89,6 +92,33 @@ def test_a_group_with_members(capsys: pytest.CaptureFixture[str]) -> None:
         "orders          0  1,000              3         2  m-1",
         "orders          1      0              0         0",
     ]
+
+
+def test_a_group_shows_its_max_lease(capsys):
+    group_result(replace(GROUP, definition=replace(GROUP.definition, max_lease=300.0))).print()
+    assert "; ack timeout 30s; max lease 5m;" in capsys.readouterr().out
+
+
+def test_a_replay_without_a_rate_is_not_called_unlimited(capsys):
+    replay = ReplayInfo(
+        name="fix",
+        group="billing",
+        topics=(),
+        where=None,
+        rate=None,
+        state="running",
+        reason="",
+        members=1,
+        total=9,
+        done=1,
+        missed=0,
+        retrying=0,
+        expected_end=None,
+        started_by="",
+        started_at=AT,
+    )
+    replay_result(replay).print()
+    assert "rate:    no limit of its own; the group's limits apply" in capsys.readouterr().out
 
 
 def test_a_group_that_was_never_defined(capsys: pytest.CaptureFixture[str]) -> None:

@@ -192,6 +192,8 @@ def _summary(group: GroupInfo) -> str:
         parts.append(_retrying(definition))
         if definition.ack_timeout is not None:
             parts.append(f"ack timeout {Seconds().format(definition.ack_timeout)}")
+        if definition.max_lease:
+            parts.append(f"max lease {Seconds().format(definition.max_lease)}")
     if definition.where:
         fate = (
             f"go to {definition.dead_letter}"

@@ -23,10 +23,11 @@ _PATIENT_POLLS = 8
 
 def replay_result(replay: ReplayInfo) -> Result:
     """Describe one replay."""
+    rate = "no limit of its own" if replay.rate is None else f"{replay.rate:g} records a second"
     lines = {
         "topics": ", ".join(replay.topics) or "all of the group",
         "where": replay.where,
-        "rate": "no limit" if replay.rate is None else f"{replay.rate:g} records a second",
+        "rate": rate if replay.state == "done" else f"{rate}; the group's limits apply",
         "workers": None if replay.state == "done" else str(replay.members),
         "started": f"{shown_second(replay.started_at)} by {replay.started_by or 'an unknown caller'}",
         "note": replay.reason,
