@@ -14,6 +14,7 @@ from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.replay_ops import check_deletable, follow_definition
 from holdfast.cluster.state.route_circles import check_group_closes_no_circle
 from holdfast.cluster.state.seek import clear_flow
+from holdfast.cluster.state.worker_options import note_origins
 from holdfast.common.feature_levels import ANY_LETTER_LIMIT, CAVEATS, REVISIONS
 from holdfast.errors import (
     FailedPreconditionError,
@@ -67,6 +68,9 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
         about.created_at_us = context.time_us
     check_group_closes_no_circle(w, name, wanted)
     about.definition.CopyFrom(group_definition.to_message(wanted))
+    note_origins(
+        about, group_definition.to_message(has or Definition()), about.definition, by_worker=op.by_worker
+    )
     about.implicit = op.implicit
     generation = max(row.generation + 1, context.index)
     if context.level >= REVISIONS.level:

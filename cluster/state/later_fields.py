@@ -37,6 +37,7 @@ from holdfast.common.feature_levels import (
     TENANTS,
     TRACEBACKS,
     TWINS,
+    WORKER_OPTIONS,
     Feature,
 )
 from holdfast.settings.groups import GROUP_SETTINGS
@@ -65,6 +66,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.RetryItem.width": NARROWING,
     "holdfast.v1.SettleOp.redeliveries": REDELIVERIES,
     "holdfast.v1.PutGroupOp.replaces": REVISIONS,
+    "holdfast.v1.PutGroupOp.by_worker": WORKER_OPTIONS,
     "holdfast.v1.MemberRow.topics": STORED_TOPICS,
     "holdfast.v1.SettleOp.filter_failure": TALLIES,
     "holdfast.v1.AppendOp.schema_revision": SCHEMAS,

@@ -124,3 +124,4 @@ ANY_LETTER_LIMIT = Feature(9, "a dead-letter topic with a small size limit needs
 NESTED_LETTERS = Feature(9, "skipping dead letters of dead letters needs")
 SPREAD_MERGES = Feature(9, "spreading merged transactions needs")
 PROTECTION = Feature(9, "protected topics need", "limits.protected", (False,))
+WORKER_OPTIONS = Feature(9, "remembering the options that workers have set needs", harmless=(True,))

@@ -200,3 +200,7 @@ GROUP_SETTINGS = {each.name: each for each in _SETTINGS}
 #: The names of the rate settings. On the wire, each has a count in NAME and a period in NAME_seconds.
 RATES = tuple(each.name for each in _SETTINGS if isinstance(each.unit, units.Rate))
 RETRY_SETTINGS = {each.name.removeprefix("retry."): each for each in _SETTINGS if "." in each.name}
+#: A group remembers whether a worker has set these settings. The list is a replicated rule.
+FAILURE_SETTINGS = (*RETRY_SETTINGS.values(), GROUP_SETTINGS["dead_letter"])
+#: A member tells its group the names of at most this many handlers.
+MAX_HANDLER_NAMES = 1_000

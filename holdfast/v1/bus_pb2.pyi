@@ -372,7 +372,7 @@ class SubscribeRequest(_message.Message):
     def __init__(self, start: _Optional[_Union[SubscribeStart, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., pause: _Optional[_Union[PauseRequest, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., let_go: _Optional[_Union[LetGo, _Mapping]] = ...) -> None: ...
 
 class SubscribeStart(_message.Message):
-    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain", "history", "takes_replays", "replay", "own_topics", "calls", "key_runs", "announces_suspects", "unsettled", "must_exist", "is_only_handler", "call_timeout_ms")
+    __slots__ = ("group", "topics", "initial", "format", "credits", "consumer_name", "protocol", "member_id", "static_grace_ms", "definition", "concurrency", "holding", "lets_go", "welcomed", "prefetch_bytes", "plain", "history", "takes_replays", "replay", "own_topics", "calls", "key_runs", "announces_suspects", "unsettled", "must_exist", "is_only_handler", "call_timeout_ms", "handlers")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     INITIAL_FIELD_NUMBER: _ClassVar[int]
@@ -400,6 +400,7 @@ class SubscribeStart(_message.Message):
     MUST_EXIST_FIELD_NUMBER: _ClassVar[int]
     IS_ONLY_HANDLER_FIELD_NUMBER: _ClassVar[int]
     CALL_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    HANDLERS_FIELD_NUMBER: _ClassVar[int]
     group: str
     topics: _containers.RepeatedScalarFieldContainer[str]
     initial: Position
@@ -427,7 +428,8 @@ class SubscribeStart(_message.Message):
     must_exist: bool
     is_only_handler: bool
     call_timeout_ms: int
-    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: bool = ..., welcomed: bool = ..., prefetch_bytes: _Optional[int] = ..., plain: bool = ..., history: _Optional[bytes] = ..., takes_replays: bool = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: bool = ..., calls: _Optional[int] = ..., key_runs: bool = ..., announces_suspects: bool = ..., unsettled: _Optional[int] = ..., must_exist: bool = ..., is_only_handler: bool = ..., call_timeout_ms: _Optional[int] = ...) -> None: ...
+    handlers: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, group: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., initial: _Optional[_Union[Position, _Mapping]] = ..., format: _Optional[_Union[Format, str]] = ..., credits: _Optional[int] = ..., consumer_name: _Optional[str] = ..., protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., static_grace_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., concurrency: _Optional[int] = ..., holding: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., lets_go: bool = ..., welcomed: bool = ..., prefetch_bytes: _Optional[int] = ..., plain: bool = ..., history: _Optional[bytes] = ..., takes_replays: bool = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ..., own_topics: bool = ..., calls: _Optional[int] = ..., key_runs: bool = ..., announces_suspects: bool = ..., unsettled: _Optional[int] = ..., must_exist: bool = ..., is_only_handler: bool = ..., call_timeout_ms: _Optional[int] = ..., handlers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ReplayOffer(_message.Message):
     __slots__ = ("name", "id", "rate")
@@ -652,7 +654,7 @@ class Notice(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("protocol", "member_id", "session", "definition", "heartbeat_ms", "kept", "note", "selects_copies", "group_created_at_us")
+    __slots__ = ("protocol", "member_id", "session", "definition", "heartbeat_ms", "kept", "note", "selects_copies", "group_created_at_us", "before_workers", "rival")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
@@ -662,6 +664,8 @@ class Welcome(_message.Message):
     NOTE_FIELD_NUMBER: _ClassVar[int]
     SELECTS_COPIES_FIELD_NUMBER: _ClassVar[int]
     GROUP_CREATED_AT_US_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_WORKERS_FIELD_NUMBER: _ClassVar[int]
+    RIVAL_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     member_id: str
     session: str
@@ -671,7 +675,19 @@ class Welcome(_message.Message):
     note: str
     selects_copies: bool
     group_created_at_us: int
-    def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ..., selects_copies: bool = ..., group_created_at_us: _Optional[int] = ...) -> None: ...
+    before_workers: GroupDefinition
+    rival: Rival
+    def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ..., selects_copies: bool = ..., group_created_at_us: _Optional[int] = ..., before_workers: _Optional[_Union[GroupDefinition, _Mapping]] = ..., rival: _Optional[_Union[Rival, _Mapping]] = ...) -> None: ...
+
+class Rival(_message.Message):
+    __slots__ = ("name", "handler", "topic")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    handler: str
+    topic: str
+    def __init__(self, name: _Optional[str] = ..., handler: _Optional[str] = ..., topic: _Optional[str] = ...) -> None: ...
 
 class Assignment(_message.Message):
     __slots__ = ("generation", "partitions", "missing_topics", "heartbeat_ms", "compacted_topics", "max_lease_ms", "dropped_topics")

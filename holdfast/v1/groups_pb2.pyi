@@ -234,18 +234,20 @@ class GroupPartition(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ..., settled_above: _Optional[int] = ..., retrying: _Optional[int] = ..., owner: _Optional[str] = ..., fence: _Optional[int] = ...) -> None: ...
 
 class PutGroupRequest(_message.Message):
-    __slots__ = ("name", "definition", "create_only", "replaces", "start_position")
+    __slots__ = ("name", "definition", "create_only", "replaces", "start_position", "by_worker")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CREATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
     START_POSITION_FIELD_NUMBER: _ClassVar[int]
+    BY_WORKER_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: _bus_pb2.GroupDefinition
     create_only: bool
     replaces: int
     start_position: str
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., replaces: _Optional[int] = ..., start_position: _Optional[str] = ...) -> None: ...
+    by_worker: bool
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., replaces: _Optional[int] = ..., start_position: _Optional[str] = ..., by_worker: bool = ...) -> None: ...
 
 class GetGroupRequest(_message.Message):
     __slots__ = ("name", "with_position")

@@ -514,7 +514,7 @@ class GroupFloor(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries", "revision", "skipped_letters", "letter_skipped_at")
+    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries", "revision", "skipped_letters", "letter_skipped_at", "before_workers")
     class MissedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -538,6 +538,7 @@ class GroupRow(_message.Message):
     REVISION_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_LETTERS_FIELD_NUMBER: _ClassVar[int]
     LETTER_SKIPPED_AT_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_WORKERS_FIELD_NUMBER: _ClassVar[int]
     definition: _bus_pb2.GroupDefinition
     implicit: bool
     created_at_us: int
@@ -554,21 +555,24 @@ class GroupRow(_message.Message):
     revision: int
     skipped_letters: _groups_pb2.SkippedLetters
     letter_skipped_at: int
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., skipped_letters: _Optional[_Union[_groups_pb2.SkippedLetters, _Mapping]] = ..., letter_skipped_at: _Optional[int] = ...) -> None: ...
+    before_workers: _bus_pb2.GroupDefinition
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., skipped_letters: _Optional[_Union[_groups_pb2.SkippedLetters, _Mapping]] = ..., letter_skipped_at: _Optional[int] = ..., before_workers: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ...) -> None: ...
 
 class PutGroupOp(_message.Message):
-    __slots__ = ("group", "definition", "create_only", "implicit", "replaces")
+    __slots__ = ("group", "definition", "create_only", "implicit", "replaces", "by_worker")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CREATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     IMPLICIT_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
+    BY_WORKER_FIELD_NUMBER: _ClassVar[int]
     group: str
     definition: _bus_pb2.GroupDefinition
     create_only: bool
     implicit: bool
     replaces: int
-    def __init__(self, group: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., implicit: bool = ..., replaces: _Optional[int] = ...) -> None: ...
+    by_worker: bool
+    def __init__(self, group: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., create_only: bool = ..., implicit: bool = ..., replaces: _Optional[int] = ..., by_worker: bool = ...) -> None: ...
 
 class ReshapeOp(_message.Message):
     __slots__ = ("group", "expected", "join", "leave", "owners", "open", "topics_seen")

@@ -9,6 +9,7 @@ from holdfast.cluster.delivery.group.sending import Sending
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.membership.join_queue import JoinQueue
 from holdfast.cluster.delivery.membership.lease_timeouts import LeaseTimeouts
+from holdfast.cluster.delivery.membership.rivals import find_rival
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.state.redeliveries import Cause
@@ -146,9 +147,15 @@ class MemberAdmission:
             self._progress.count_returned(Cause.LEADER_CHANGE, again, now)
         with state.context.read() as reader:
             missed = self._progress.warn_of_missed(reader)
+        topics = [topic.name for topic in state.topics.values()]
+        rival = find_rival(session.hello, state.members.sessions.values(), topics)
         session.welcomed = session.assignment_due = True
         self._sending.spreading.note_free_slots(session)
-        session.send(welcome=messages.welcome(session, state.definition, kept, state.created_us))
+        session.send(
+            welcome=messages.welcome(
+                session, state.definition, kept, state.created_us, state.before_workers, rival
+            )
+        )
         # Send this warning now, because no member was connected when the start offsets were chosen.
         if state.notice is not None and state.notice.reason == "START_REMOVED":
             session.send(notice=state.notice)

@@ -209,6 +209,7 @@ class Loading:
         state.generation = rows.generation
         state.implicit = rows.implicit
         state.created_us = rows.created_us
+        state.before_workers = rows.before_workers
         state.topics_seen = rows.topics_seen
         if rows.definition is not None and rows.definition != state.definition:
             if rows.definition.ordering != state.definition.ordering:

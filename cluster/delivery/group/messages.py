@@ -18,7 +18,12 @@ _NOTES = {
 
 
 def welcome(
-    session: Session, definition: Definition, kept: Iterable[bus_pb2.Holding], created_us: int
+    session: Session,
+    definition: Definition,
+    kept: Iterable[bus_pb2.Holding],
+    created_us: int,
+    before_workers: bus_pb2.GroupDefinition | None,
+    rival: bus_pb2.Rival | None,
 ) -> bus_pb2.Welcome:
     """Build the Welcome, the first message that a member gets."""
     return bus_pb2.Welcome(
@@ -30,6 +35,8 @@ def welcome(
         kept=kept,
         selects_copies=True,
         group_created_at_us=created_us,
+        before_workers=before_workers,
+        rival=rival,
         note=_NOTES[definition.semantics],
     )
 

@@ -32,6 +32,7 @@ class GroupState:
         generation: the generation of the group's stored rows.
         defined: the group has a definition.
         created_us: when the group was created.
+        before_workers: the former values of the options that workers have set, for the Welcome.
         implicit: the group was defined for members that sent no definition.
         unstored: the rows that cannot be stored yet, or None if all are stored.
         topics: the topics that the group reads, by id.
@@ -55,6 +56,7 @@ class GroupState:
         self.definition = Definition()
         self.defined = False
         self.created_us = 0
+        self.before_workers: bus_pb2.GroupDefinition | None = None
         self.implicit = False
         self.unstored: UnstoredRows | None = None
         self.topics: dict[int, TopicRow] = {}

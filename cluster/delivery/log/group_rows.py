@@ -64,6 +64,7 @@ class GroupRows(msgspec.Struct):
     flows: dict[PartitionKey, StoredFlow]
     created_us: int = 0
     replay: str = ""
+    before_workers: bus_pb2.GroupDefinition | None = None
 
 
 def read_group(reader: Reader, name: str) -> GroupRows | None:
@@ -106,6 +107,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
         by_partition,
         about.created_at_us,
         about.replay,
+        about.before_workers if about.HasField("before_workers") else None,
     )
 
 

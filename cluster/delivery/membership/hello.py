@@ -10,6 +10,7 @@ from holdfast.cluster.group_definition import DAY_MS, MAX_TOPICS, Definition, ch
 from holdfast.cluster.names import ReplayId, check_name, check_replay_name
 from holdfast.common.offset_runs import ranges_of
 from holdfast.errors import InvalidArgumentError, LimitExceededError, ProtocolVersionError
+from holdfast.settings.groups import MAX_HANDLER_NAMES
 from holdfast.storage.members import MAX_MEMBER_BYTES, cut_name
 from holdfast.v1 import bus_pb2
 
@@ -64,6 +65,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
             no stream whose end would show that they died.
         caller: the identity that joins, for the audit record if it defines the group.
         must_exist: the member defines a missing group itself, so its join must not.
+        handlers: the names of the handlers that the member's program has in the group.
         takes_replays: the member is told of the group's named replays.
     """
 
@@ -94,6 +96,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     caller: object = None
     takes_replays: bool = False
     must_exist: bool = False
+    handlers: frozenset[str] = frozenset()
 
     @property
     def sources(self) -> tuple[str, ...]:
@@ -151,6 +154,8 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
     check_filter(start.definition)
     if len(start.topics) > MAX_TOPICS:
         raise _invalid("topics", f"are {len(start.topics)}; up to {MAX_TOPICS} are allowed")
+    if len(start.handlers) > MAX_HANDLER_NAMES:
+        raise _invalid("handlers", f"are {len(start.handlers)}; up to {MAX_HANDLER_NAMES} are allowed")
     topics = tuple(sorted(set(start.topics)))
     if definition is not None and topics and topics != tuple(sorted(set(definition.topics))):
         raise _invalid("topics", "differ from those of the definition: leave one of the two out")
@@ -179,6 +184,7 @@ def check_start(start: bus_pb2.SubscribeStart, *, max_credits: int, max_topics: 
         lets_go=start.lets_go,
         welcomed=start.welcomed,
         must_exist=start.must_exist and not start.welcomed,
+        handlers=frozenset(map(cut_name, start.handlers)),
         plain=start.plain and definition is None,
         takes_replays=start.takes_replays or start.HasField("replay"),
     )

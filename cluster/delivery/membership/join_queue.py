@@ -170,5 +170,8 @@ def _wanted(
     if hello.start is not None and not complete.HasField("start"):
         complete.start.CopyFrom(hello.start)
     return log_pb2.PutGroupOp(
-        group=hello.group, definition=to_message(check(complete)), implicit=hello.definition is None
+        group=hello.group,
+        definition=to_message(check(complete)),
+        implicit=hello.definition is None,
+        by_worker=bool(hello.handlers),
     )

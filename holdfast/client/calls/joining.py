@@ -145,6 +145,7 @@ class MemberCalls(Calls):
         announces_suspects: bool = False,
         is_only_handler: bool = False,
         must_exist: bool = False,
+        handlers: Sequence[str] = (),
     ) -> bus_pb2.SubscribeStart:
         """Build the first message of a member."""
         return bus_pb2.SubscribeStart(
@@ -167,6 +168,7 @@ class MemberCalls(Calls):
             announces_suspects=announces_suspects,
             is_only_handler=is_only_handler,
             must_exist=must_exist,
+            handlers=handlers,
             static_grace_ms=None if static_grace is None else round(static_grace * 1000),
         )
 

@@ -24,6 +24,10 @@ class GroupView:
     created_us: int = 0
     #: The group of the last welcome is another one than that of the welcome before.
     is_recreated: bool = False
+    #: The former values of the options that workers have set.
+    before_workers: bus_pb2.GroupDefinition = field(default_factory=bus_pb2.GroupDefinition)
+    #: A member of another program, which was in the group at the last welcome.
+    rival: bus_pb2.Rival | None = None
     heartbeat_s: float = 1.0
     #: The group's limit on the age of a lease. With 0, there is no limit.
     max_lease_ms: int = 0

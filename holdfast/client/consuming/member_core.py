@@ -501,6 +501,8 @@ class MemberCore:
         )
         created_us = welcome.group_created_at_us or view.created_us
         view.is_recreated, view.created_us = view.created_us not in (0, created_us), created_us
+        view.before_workers = welcome.before_workers
+        view.rival = welcome.rival if welcome.HasField("rival") else None
         view.heartbeat_s = welcome.heartbeat_ms / 1000
         view.by_transaction = definition.semantics == bus_pb2.SEMANTICS_EXACTLY_ONCE
         view.is_ordered_by_key = definition.ordering == bus_pb2.ORDERING_KEY

@@ -51,10 +51,10 @@ class EventLog:
             self._noted = event.note
             logger.info("group %s: %s", self._group, plain(event.note), extra=self._fields)
 
-    def warn_once(self, text: str) -> None:
-        """Log a warning about the group, unless the same one was logged before."""
-        if text not in self._warned:
-            self._warned.add(text)
+    def warn_once(self, text: str, subject: str = "") -> None:
+        """Log a warning about the group, unless the same one, or one with this subject, was logged before."""
+        if (subject or text) not in self._warned:
+            self._warned.add(subject or text)
             logger.warning("group %s: %s", self._group, text, extra=self._fields)
 
     def _pause(self, event: Paused) -> None:

@@ -6,11 +6,17 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from fnmatch import fnmatchcase
+from functools import partial
 
+from holdfast.client.handlers.group_changes import differences, update_command, updated
+from holdfast.client.handlers.subscriber import AnyHandler
 from holdfast.common.group_position import GroupPosition
 from holdfast.errors import HoldfastError, UnknownGroupError
+from holdfast.settings.groups import FAILURE_SETTINGS, MAX_HANDLER_NAMES
+from holdfast.settings.wire import read_field, write_field
 from holdfast.text.plain_text import plain
 from holdfast.text.shell import command
+from holdfast.v1.bus_pb2 import GroupDefinition, Rival
 
 logger = logging.getLogger(__name__)
 
@@ -60,3 +66,50 @@ def pattern_warnings(handler: str, patterns: Iterable[str], read: Collection[str
                 f"the pattern {pattern!r} of handler {handler} matches no topic yet. Only * and ? are "
                 "wildcards, and exclude= applies. Create a topic, or compare the names: holdfast topic list"
             )
+
+
+def leftover_warnings(
+    handler: AnyHandler, own: GroupDefinition, has: GroupDefinition, before_workers: GroupDefinition
+) -> Iterator[str]:
+    """Yield a warning if a worker has set options for failures that this worker's definition omits."""
+    restored = GroupDefinition()
+    for field in (each.field for each in FAILURE_SETTINGS):
+        # A named option counts with the group's value, which differs if this worker lacks a grant.
+        source = before_workers if read_field(own, field) is None else has
+        if (value := read_field(source, field)) is not None:
+            write_field(restored, field, value)
+    if restored.retry.HasField("max_ms") and not own.retry.HasField("max_ms"):
+        restored.retry.max_ms = max(restored.retry.max_ms, own.retry.initial_ms)
+    without = updated(has, restored)
+    if left := differences(has, without):
+        values = ", ".join(f"{each.option}={each.has!r}" for each in left)
+        text = (
+            f"handler {handler.name} runs with {values}, which another worker has set and this code omits, "
+            "as after a rollback. To keep that, name it in the handler"
+        )
+        # Brokers refuse to remove a dead-letter topic that the remaining options need.
+        needs_topic = without.retry.max_attempts or without.dead_letter_filter_errors
+        if without.dead_letter_topic or not needs_topic:
+            text += f". To return to the former values: {update_command(handler.options.group, has, without)}"
+        yield text
+
+
+def handler_names(handlers: Iterable[AnyHandler]) -> list[str]:
+    """Return names for handlers that are the same in all processes of a program."""
+    names = set()
+    for handler in (part for each in handlers for part in each.parts):
+        function: object = handler.function
+        while isinstance(function, partial):
+            function = function.func
+        named = function if hasattr(function, "__qualname__") else type(function)
+        names.add(f"{getattr(named, '__module__', '?')}.{getattr(named, '__qualname__', '?')}")
+    return sorted(names)[:MAX_HANDLER_NAMES]
+
+
+def rival_warning(handler: str, rival: Rival) -> str:
+    """Return the warning of a member that has found another program in its group."""
+    return plain(
+        f"handler {handler} and {rival.handler} of member {rival.name} take each other's records of topic "
+        f"{rival.topic}, because each record goes to one member. Their workers share no handler's name. "
+        "Unless a deploy has renamed the handler, give one program another group="
+    )

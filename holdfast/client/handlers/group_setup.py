@@ -243,7 +243,7 @@ class GroupSetup:
         starts = (each.start for each in (*self._peers, self._handler.options) if each.start is not None)
         position = await position_field(connection, next(starts, None), None)
         request = groups_pb2.PutGroupRequest(
-            name=self._group, definition=whole, create_only=True, start_position=position
+            name=self._group, definition=whole, create_only=True, start_position=position, by_worker=True
         )
         try:
             try:
@@ -283,7 +283,9 @@ class GroupSetup:
             raise self._conflict(sources[0], f"{why}: {command}")
         new.ClearField("where")
         described = ", ".join(map(str, changes))
-        request = groups_pb2.PutGroupRequest(name=self._group, definition=new, replaces=group.revision)
+        request = groups_pb2.PutGroupRequest(
+            name=self._group, definition=new, replaces=group.revision, by_worker=True
+        )
         try:
             await connection.call(Groups.PutGroup, request)
         except (PermissionDeniedError, UnauthenticatedError) as denied:

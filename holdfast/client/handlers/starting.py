@@ -13,7 +13,15 @@ from weakref import WeakValueDictionary
 
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.event_log import EventLog
-from holdfast.client.handlers.group_notes import ReadPosition, pattern_warnings, recreation_warning
+from holdfast.client.handlers.group_changes import combined
+from holdfast.client.handlers.group_notes import (
+    ReadPosition,
+    handler_names,
+    leftover_warnings,
+    pattern_warnings,
+    recreation_warning,
+    rival_warning,
+)
 from holdfast.client.handlers.group_setup import (
     GroupSetup,
     IsBlocked,
@@ -105,7 +113,8 @@ class Starter:
         """
         options, now_us = handler.options, self.wall_us()
         event_log = EventLog(options.group, asyncio.get_running_loop().time)
-        peers = [other.options for other in beside if other.options.group == options.group]
+        team = [other for other in beside if other.options.group == options.group]
+        peers, names = [other.options for other in team], handler_names(team or [handler])
         setup = GroupSetup(
             handler,
             self.make_dead_letter_topic,
@@ -116,12 +125,15 @@ class Starter:
             peers=peers,
             lock=self.locks.setdefault(options.group, asyncio.Lock()),
             on_created=lambda: self._log_creation(options.group),
-            join_once=partial(self._join_once, options.group),
+            join_once=partial(self._join_once, options.group, names),
         )
 
         unchecked = [*options.definition(now_us).patterns]
+        # Only the first welcome tells of a rollback. By a later one, a newer release may have set options.
+        checks_leftovers = not team or team[0] is handler
 
         def on_event(event: SubscriptionEvent) -> None:
+            nonlocal checks_leftovers
             if isinstance(event, Disconnected) and event.error.metadata.get("cause") == "fork":
                 return  # The member is back in a moment, so neither the log nor the probes report a fault.
             event_log.on_event(event)
@@ -131,7 +143,15 @@ class Starter:
                 runner.in_background(self._warn_of_routes(has, event_log))
                 if unchecked:
                     runner.in_background(self._warn_of_patterns(handler, unchecked, event_log))
-                if member.link.core.view.is_recreated:
+                view = member.link.core.view
+                if checks_leftovers:
+                    checks_leftovers = False
+                    own = combined([each.definition(now_us) for each in peers or [options]])
+                    for note in leftover_warnings(handler, own, has, view.before_workers):
+                        event_log.warn_once(note)
+                if view.rival is not None:
+                    event_log.warn_once(rival_warning(handler.name, view.rival), subject="rival")
+                if view.is_recreated:
                     event_log.warn_once(recreation_warning(options.group))
                 if setup.creates_by_joining:
                     setup.creates_by_joining = False
@@ -170,6 +190,7 @@ class Starter:
             announces_suspects=True,
             is_only_handler=len(beside) <= 1 and not process.runners,
             must_exist=True,
+            handlers=names if replay is None else (),
             on_event=on_event,
             on_refusal=recover if replay is None else None,
         )
@@ -189,7 +210,7 @@ class Starter:
         )
         return runner
 
-    async def _join_once(self, group: str, definition: bus_pb2.GroupDefinition) -> None:
+    async def _join_once(self, group: str, names: list[str], definition: bus_pb2.GroupDefinition) -> None:
         """Join a group as a member that takes no records, and leave it again."""
         answered = asyncio.Event()
         member = self.join(
@@ -198,6 +219,7 @@ class Starter:
             max_in_flight=0,
             prefetch_bytes=None,
             concurrency=1,
+            handlers=names,
             on_event=lambda event: answered.set() if isinstance(event, Welcomed) else None,
         )
         # The member has no credits, so this task ends only if the join is refused or the member is closed.

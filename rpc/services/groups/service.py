@@ -106,6 +106,7 @@ class GroupsService(Service):
             if request.definition.HasField(field):
                 setattr(op.put_group.definition, field, getattr(request.definition, field))
         op.put_group.create_only = request.create_only
+        op.put_group.by_worker = request.by_worker
         if request.HasField("replaces") and self._node.level.present >= REVISIONS.level:
             op.put_group.replaces = request.replaces
         if request.start_position and has is None:
