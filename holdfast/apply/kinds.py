@@ -70,7 +70,9 @@ class _Topics(Kind):
         if not keys:
             return ""
         limits = self.arguments({key: change.after[key] for key in keys})
-        return await counts.of_topic_change(bus, change.keys[1], limits) or "deletes 0 records for now"
+        sooner = counts.of_earlier_compaction(await bus.topic(change.keys[1]), limits)
+        lost = await counts.of_topic_change(bus, change.keys[1], limits)
+        return ", and ".join(filter(None, (lost, sooner))) or "deletes 0 records for now"
 
 
 class _Routes(Kind):

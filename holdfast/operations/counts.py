@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from datetime import timedelta
+from datetime import datetime, timedelta
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -20,7 +20,7 @@ from holdfast.errors import (
     UnknownRouteError,
     UnknownTopicError,
 )
-from holdfast.operations.seek_preview import Position, first_offset, preview_seek
+from holdfast.operations.seek_preview import Position, TimeBasis, first_offset, preview_seek
 from holdfast.text.sizes import counted, human_bytes
 
 #: An exact count gives way to an upper bound after this time. Any count ends after twice this time.
@@ -89,6 +89,13 @@ async def of_topic_change(bus: Client, name: str, changes: Mapping[str, Any]) ->
     return f"deletes {' and '.join(filter(None, lost))}" if any(lost) else ""
 
 
+def of_earlier_compaction(topic: TopicInfo, changes: Mapping[str, Any]) -> str:
+    """Count the records of a compacted topic whose delay is shortened. Otherwise the text is empty."""
+    if not (0 < changes.get("compact_after_ms", 0) < topic.compact_after_ms and records_in(topic)):
+        return ""
+    return f"deletes replaced records sooner, among {counted(records_in(topic), 'record')}"
+
+
 async def _older_than(bus: Client, topic: str, part: PartitionInfo, age: timedelta) -> int:
     """Count the records of a partition that were appended longer ago than an age, or give an upper bound."""
     if part.start_offset == part.end_offset:
@@ -110,6 +117,8 @@ async def of_topic_deletion(bus: Client, name: str) -> str:
     for group in readers[:_MAX_LISTED]:
         if waiting := sum(lag.records for lag in await bus.lag(group) if lag.topic == name):
             phrase += f"; group {group} has not settled {waiting:,}"
+    if uncounted := readers[_MAX_LISTED:]:
+        phrase += f"; the backlog of {counted(len(uncounted), 'more group')} was not counted"
     return phrase
 
 
@@ -203,6 +212,8 @@ async def of_filter(bus: Client, topics: Sequence[TopicInfo], where: str, waitin
         trials = [await bus.test_route(each.name, where=where, last=_SAMPLE) for each in largest]
         skipped, matches = sum(it.others + it.errors for it in trials), sum(it.matches for it in trials)
         tried = counted(skipped + matches, "record")
+        if skipped + matches < records_in(*topics):
+            tried += f", which are only a sample of all {records_in(*topics):,}"
         return f"{phrase}; it would skip {skipped:,} of the latest {tried}" if skipped + matches else phrase
 
     return await _exact_or(sampled(), lambda: asyncio.sleep(0, phrase))
@@ -228,6 +239,21 @@ async def of_parked(bus: Client, name: str, replay: str | None) -> str:
     return f"skips {counted(count, 'parked record')}"
 
 
+async def of_replay(
+    bus: Client, group: str, topics: Sequence[str], start: Position, end: Position | None, basis: TimeBasis
+) -> str:
+    """Count the settled records that a named replay would repeat at most. Topics may be patterns."""
+    lags = await bus.lag(group, linearizable=True)
+    chosen = [lag for lag in lags if any(fnmatchcase(lag.topic, each) for each in topics or ["*"])]
+    moves = (await preview_seek(bus, chosen, start, samples=False, time_basis=basis)).moves
+    ends = [lag.end for lag in chosen]
+    # Event times have no order, so a record before such an end may lie at any offset.
+    if end is not None and not (isinstance(end, datetime) and basis == "record"):
+        ends = [it.to for it in (await preview_seek(bus, chosen, end, samples=False, time_basis=basis)).moves]
+    count = sum(min(move.again, max(last - move.to, 0)) for move, last in zip(moves, ends, strict=True))
+    return f"repeats {'up to ' * bool(count)}{counted(count, 'settled record')}"
+
+
 async def of_replay_cancellation(bus: Client, name: str) -> str:
     """Count the records that a named replay has left."""
     replay = await bus.replay_info(name)
@@ -250,6 +276,15 @@ async def of_route_seek(bus: Client, name: str, to: Position, partitions: Sequen
     after = counted(await _records_from(bus, sources, to, partitions), "record")
     where = " in these partitions" if partitions else ""
     return f"gives the route up to {after} to read{where}; in all, it now has {route.lag:,}"
+
+
+async def of_route_filter(bus: Client, name: str, where: str) -> str:
+    """Count what a route's new filter concerns. The text is empty if the filter stays the same."""
+    route = await bus.route(name)
+    if (route.where or "").strip() == where.strip():
+        return ""
+    sources = [topic for topic in await bus.topics() if route.reads(topic.name)]
+    return await of_filter(bus, sources, where, route.lag)
 
 
 async def of_route_deletion(bus: Client, name: str) -> str:

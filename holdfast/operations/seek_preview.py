@@ -16,6 +16,7 @@ from holdfast.errors import HoldfastError, InvalidArgumentError, StorageError
 from holdfast.text.sizes import counted
 
 Position = Literal["earliest", "latest"] | int | datetime | Cut | GroupPosition
+TimeBasis = Literal["record", "append"]
 
 _AT_ONCE = 8
 _MAX_SAMPLES = 8
@@ -91,7 +92,12 @@ async def first_offset(batches: AsyncGenerator[Batch, None], end: int) -> int:
 
 
 async def preview_seek(
-    bus: Client, chosen: Sequence[PartitionLag], to: Position, *, samples: bool = True
+    bus: Client,
+    chosen: Sequence[PartitionLag],
+    to: Position,
+    *,
+    samples: bool = True,
+    time_basis: TimeBasis = "record",
 ) -> Preview:
     """Return the effect of moving a group in the chosen partitions. Nothing is changed.
 
@@ -111,7 +117,9 @@ async def preview_seek(
     missed: list[int] = []
 
     def replay(lag: PartitionLag, start: int | datetime | Cut) -> AsyncGenerator[Batch, None]:
-        return bus.replay_batches(lag.topic, start=start, partitions=[lag.partition], on_missed=missed.append)
+        return bus.replay_batches(
+            lag.topic, start=start, partitions=[lag.partition], time_basis=time_basis, on_missed=missed.append
+        )
 
     async def resolve(lag: PartitionLag) -> Move:
         if to == "latest":

@@ -42,6 +42,7 @@ NUMBERS = {
     "restore": ("backup --data-dir restored", "gives up 4 offsets"),
     "route delete": ("copy", "skips 0 records that the route has not read"),
     "route seek": ("copy --to earliest", "gives the route up to 10 records to read"),
+    "route set": ("copy -t orders --to copies --where 'json.n > 5'", "it would skip 6 of the latest 10"),
     "topic delete": (
         "orders",
         "deletes 10 records; group billing has not settled 2; group idle has not settled 7",
@@ -163,6 +164,49 @@ def test_new_questions_are_asked_only_in_a_terminal_and_only_if_needed(shop):
     assert not shop("consume copies -g idle", answer=False, status=1).questions
     assert "redrives 1 dead letter" in shop("dead-letter redrive dead --key k2", answer=False).err
     assert "add --yes" in shop("group seek idle --to latest", status=USAGE).err
+
+
+@pytest.mark.slow
+def test_a_route_asks_only_in_a_terminal_and_only_for_another_filter(shop):
+    line = "route set copy -t orders --to copies"
+    assert "it would skip 6" in shop(f"{line} --where 'json.n > 5'").err
+    assert not shop(f"{line} --where 'json.n > 5'", answer=False).questions
+    assert not shop("route set new -t orders --to dead --where 'json.n > 5'", answer=False).questions
+    assert "removes the filter" in shop(line, answer=False, status=1).questions[0]
+
+
+@pytest.mark.slow
+def test_a_filters_count_says_if_it_is_a_sample(shop, monkeypatch):
+    assert "sample" not in shop("group update idle --where 'json.n > 5'").err
+    monkeypatch.setattr(counts, "_SAMPLE", 4)
+    said = shop("group update idle --where 'json.n > 6'").err
+    assert "skip 1 of the latest 4 records, which are only a sample of all 10" in said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("group", "window", "count"),
+    [("idle", "earliest", 3), ("idle", "1 --to 2", 1), ("billing", "earliest -t 'ord*'", 8)],
+)
+def test_a_named_replay_first_says_how_many_records_it_repeats(shop, group, window, count):
+    assert f"repeats up to {count} settled" in shop(f"group replay start r -g {group} --from {window}").err
+    assert shop.bus.replay_info("r").total == count
+
+
+@pytest.mark.slow
+def test_an_earlier_compaction_is_counted_and_stops_no_script(shop):
+    shop.bus.change_topic("orders", compact_after_ms=86_400_000)
+    Path("bus.toml").write_text('topics.orders.compact_after = "1h"')
+    numbers = "deletes replaced records sooner, among 10 records"
+    assert numbers in shop("apply bus.toml --check", status=1).out
+    assert numbers in shop("topic update orders --compact-after 1h", answer=False, status=1).questions[0]
+    assert numbers in shop("topic update orders --compact-after 1h").err
+
+
+@pytest.mark.slow
+def test_a_topics_deletion_names_the_groups_that_it_did_not_count(shop, monkeypatch):
+    monkeypatch.setattr(counts, "_MAX_LISTED", 1)
+    assert "2 more groups was not counted" in shop("topic delete orders --yes").err
 
 
 @pytest.mark.slow

@@ -11,6 +11,7 @@ from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import GroupTopics, Yes
 from holdfast.cli.framework.times import parse_group_position
+from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Result
 
 if TYPE_CHECKING:
@@ -87,6 +88,12 @@ def start(
     first = parse_group_position(begin, "--from")
     last = None if end is None else parse_group_position(end, "--to")
     limit = _parse_rate(rate)
+    from holdfast.operations.counts import of_replay
+
+    if numbers := counting(
+        session, lambda bus: of_replay(bus, group, topics or (), first, last, time_basis)
+    )():
+        note(f"this {numbers}")
 
     def work(bus: holdfast.Client) -> Awaitable[holdfast.ReplayInfo]:
         return bus.start_replay(

@@ -78,8 +78,11 @@ def set_route(
             "--dead-letter", metavar="TOPIC", help="The topic for records that cause an error in the route."
         ),
     ] = None,
+    yes: Yes = False,
 ) -> Result:
     """Create a route, or replace its whole definition.
+
+    In a terminal, the command asks before it changes the filter of an existing route.
 
     Example: holdfast route set big --topic orders --to big
     """
@@ -89,7 +92,11 @@ def set_route(
     _check_expressions(where, new_key)
     begin = parse_position(start, "--start")
     condition = None if (where or "").lower() == "none" else where
+    from holdfast.operations.counts import of_route_filter
 
+    if effect := counting(session, lambda bus: of_route_filter(bus, name, condition or ""))():
+        question = f"Change the filter of route {name}?"
+        confirm(yes, "", question, "nothing was changed", count=lambda: effect, scripts_pass=True)
     route = session.call(
         lambda bus: bus.set_route(
             name,

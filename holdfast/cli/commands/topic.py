@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -85,13 +85,8 @@ def update(
     if not changes:
         options = ", ".join(each.option for each in TOPIC_LIMITS)
         raise typer.BadParameter(f"nothing to change: give one of {options}.")
-    from holdfast.operations.counts import of_topic_change
-
-    may_delete = any(changes.get(each.name) for each in TOPIC_LIMITS if each.loss)
-    if may_delete:
-        _check_first(session, name, lambda topic: protection.check_change(name, topic, changes))
-    if may_delete and (lost := counting(session, lambda bus: of_topic_change(bus, name, changes))()):
-        confirm(yes, f"this {lost}", f"Change topic {name}?", "nothing was changed", count=lambda: lost)
+    if any(changes.get(each.name) for each in TOPIC_LIMITS if each.loss):
+        _confirm_update(session, name, changes, yes)
     return _result(session.call(lambda bus: _update(bus, name, changes, session.timeout)))
 
 
@@ -119,7 +114,8 @@ def delete(session: Session, name: Topic, yes: Yes = False) -> Result:
         return await of_topic_deletion(bus, name)
 
     def check_and_count() -> str:
-        _check_first(session, name, lambda topic: protection.check_deletion(name, topic))
+        if topic := _look_up(session, name):
+            protection.check_deletion(name, topic)
         return counting(session, count)()
 
     what = f"{name} with all its records"
@@ -128,13 +124,26 @@ def delete(session: Session, name: Topic, yes: Yes = False) -> Result:
     return Result({"deleted": name}, f"deleted {name}")
 
 
-def _check_first(session: Session, name: str, check: Callable[[TopicInfo], None]) -> None:
-    """Raise the refusal of a protected topic now, instead of announcing a loss that will not happen."""
+def _confirm_update(session: Session, name: str, changes: dict[str, Any], yes: bool) -> None:
+    """Say which records new limits delete, and ask if there are any."""
+    from holdfast.operations.counts import of_earlier_compaction, of_topic_change
+
+    sooner = ""
+    if topic := _look_up(session, name):
+        protection.check_change(name, topic, changes)
+        sooner = of_earlier_compaction(topic, changes)
+    lost = counting(session, lambda bus: of_topic_change(bus, name, changes))()
+    if effect := ", and ".join(filter(None, (lost, sooner))):
+        question, otherwise = f"Change topic {name}?", "nothing was changed"
+        confirm(yes, f"this {effect}", question, otherwise, count=lambda: effect, scripts_pass=not lost)
+
+
+def _look_up(session: Session, name: str) -> TopicInfo | None:
+    """Read a topic, so that a protected one is refused before a loss is announced."""
     try:
-        topic = session.call(lambda bus: bus.topic(name, timeout=session.timeout))
+        return session.call(lambda bus: bus.topic(name, timeout=session.timeout))
     except HoldfastError:
-        return  # The change itself reports the error, and the brokers check the protection anyway.
-    check(topic)
+        return None  # The change itself reports the error, and the brokers check the protection anyway.
 
 
 async def _note_affected_groups(bus: Client, topic: str, timeout: float) -> None:

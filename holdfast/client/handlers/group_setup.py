@@ -99,6 +99,8 @@ class GroupSetup:
         self._on_created, self._join_once = on_created, join_once
         #: Brokers have refused this worker's ``PutGroup``, so its next join has to create the group.
         self.creates_by_joining = False
+        #: The topic for which the handler waits now, if any.
+        self.missing_topic = ""
         self._peers, self._now_us = peers, now_us
         self._lock = lock or asyncio.Lock()
         self._routes = routes
@@ -158,9 +160,11 @@ class GroupSetup:
                 await connection.call(Topics.GetTopic, topics_pb2.GetTopicRequest(name=name))
             except (UnknownTopicError, PermissionDeniedError, UnauthenticatedError):
                 self._warn_of(name)
+                self.missing_topic = name
                 break
         # Wait for the source topic, because this worker creates the dead-letter topic itself.
         await self._pause(partial(_is_missing, connection, sources[0] if sources else topic))
+        self.missing_topic = ""
 
     async def _has_other_filter(self, connection: Connection) -> bool:
         try:

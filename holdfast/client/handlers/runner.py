@@ -123,6 +123,8 @@ class Runner:
     ) -> None:
         self.handler = handler
         self.joined = False
+        #: Returns the missing topic for which the first join waits, if any.
+        self.missing_topic: Callable[[], str] = str
         self._member = member
         once = handler.options.semantics == "exactly_once"
         if once and transaction is None:
@@ -379,6 +381,8 @@ class Runner:
                 return WorkerStatus(WorkerState.STUCK, "all threads for hooks hang in calls that timed out")
             return WorkerStatus(WorkerState.WAITING, "on_assigned fails, or takes long")
         if not self.joined:
+            if topic := self.missing_topic():
+                return WorkerStatus(WorkerState.WAITING, f"it waits for topic {topic}, which does not exist")
             return WorkerStatus(WorkerState.WAITING, f"it is not in its group {options.group}")
         if self._member.absent_topics.issuperset(options.topics):
             return WorkerStatus(WorkerState.WAITING, "all its topics were deleted, or removed from its group")

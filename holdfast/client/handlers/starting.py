@@ -208,6 +208,7 @@ class Starter:
             scope=self.scope,
             process=process,
         )
+        runner.missing_topic = lambda: setup.missing_topic
         return runner
 
     async def _join_once(self, group: str, names: list[str], definition: bus_pb2.GroupDefinition) -> None:

@@ -118,6 +118,21 @@ async def test_a_deleted_topic_ends_no_handler(site, caplog):
     assert caplog.text.count("its topics were deleted") == 1
 
 
+async def test_the_probes_name_the_deleted_topic_for_which_a_worker_waits():
+    async with embedded_broker() as address, holdfast.connect(address) as bus:
+        await bus.create_topic("orders")
+        bus.include(collecting([]))
+        running = asyncio.ensure_future(bus.run(signals=False))
+        await eventually(lambda: bus.worker_status.state.is_ready)
+        await bus.delete_topic("orders")
+        await eventually(lambda: "waits for topic orders" in bus.worker_status.reason)
+        assert (bus.worker_status.state.is_live, bus.worker_status.state.is_ready) == (True, False)
+        await bus.create_topic("orders")
+        await eventually(lambda: bus.worker_status.state.is_ready)
+        bus.stop()
+        await running
+
+
 async def test_the_position_that_a_starting_worker_logs_brings_its_backlog_back(caplog):
     caplog.set_level("INFO", "holdfast")
     async with embedded_broker() as address, holdfast.connect(address) as bus:

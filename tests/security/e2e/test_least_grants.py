@@ -132,3 +132,29 @@ async def test_a_worker_without_manage_starts_if_only_the_text_of_its_schema_has
         for values, mode in (([1], "warn"), ([1, 2], "enforce")):
             with pytest.raises(PermissionDeniedError):
                 await worker.set_schema("orders", {"enum": values}, mode=mode)
+
+
+async def test_positions_need_no_grants_beyond_those_of_their_calls(tmp_path, caplog):
+    caplog.set_level("INFO", "holdfast")
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("orders")
+        await cluster.admin.create_group("g", holdfast.GroupDefinition(topics=["orders"]))
+        await cluster.admin.publish("orders", b"1")
+        grants = await plan_grants(cluster.admin, "worker", "g", [], "", [], 10)
+        worker = await cluster.as_("worker", *(f"{grant.action} {grant.pattern}" for grant in grants))
+
+        @worker.subscriber("orders", group="g")
+        async def handle(_: bytes) -> None:
+            worker.stop()
+
+        operator = await cluster.as_("operator", "manage group:g")
+        position = await operator.group_position("g")
+        await asyncio.wait_for(worker.run(signals=False), 30)
+        assert str(position) in caplog.text
+        with pytest.raises(PermissionDeniedError):
+            await worker.seek_group("g", None, position)
+        with pytest.raises(PermissionDeniedError):
+            await (await cluster.as_("stranger", "consume topic:orders")).group_position("g")
+        assert (await operator.start_replay("r", "g", start=position)).total == 1
+        await operator.seek_group("g", None, position)
+        assert sum(lag.records for lag in await cluster.admin.lag("g")) == 1
