@@ -67,7 +67,10 @@ def test_deleting_a_topic_names_the_groups_that_use_it(holdfast: Holdfast, endpo
     assert "dead letters of groups g0, g1, g2, g3, g4 and 2 more go to this topic" in told
     assert "read by" not in told
     told = holdfast("topic", "delete", "wanted", "--yes").stderr
-    assert told == "read by groups g0, g1, g2, g3, g4 and 2 more\nthis deletes 0 records\n"
+    assert told.splitlines() == [
+        "read by groups g0, g1, g2, g3, g4 and 2 more",
+        "this deletes 0 records; the backlog of 2 more groups was not counted",
+    ]
 
 
 # -- publish, replay, consume ------------------------------------------------------
