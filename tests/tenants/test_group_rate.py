@@ -163,3 +163,15 @@ def test_the_limit_needs_feature_level_8():
     wanted = definition(rate_limit=5, rate_limit_seconds=60)
     assert missing_feature(wanted, 7).level == 8
     assert missing_feature(wanted, 8) is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("limit", [{"rate_limit": 1}, {"fair_by": "customer", "tenant_rate": 1}], ids=str)
+async def test_a_replay_says_that_the_limit_of_its_group_holds_it_back(client, test, limit):
+    await client.create_topic("jobs")
+    await publish(client, 8)
+    add_workers(test, 1, ordering="none", on_replay="run", **limit)
+    await test.advance(10)
+    await client.start_replay("fix", "api", start="earliest")
+    await test.advance(2.5)
+    assert "waits for a limit of group api" in (await client.replay_info("fix")).reason

@@ -47,6 +47,11 @@ def describe_replay(
     if live is not None and group is not None and found.state == pb.REPLAY_STATE_RUNNING and found.members:
         if unread := _unread_topics(group.state):
             reasons.append(f"no handler with on_replay= reads {', '.join(unread[:_SHOWN_TOPICS])}")
+        if group.sending.limits.is_used_up(live.now) or group.state.partitions.limits.waiting:
+            reasons.append(
+                f"it waits for a limit of group {replay.group}, of which it gets a tenth while live records "
+                f"wait too (holdfast group describe {replay.group})"
+            )
         speed = group.state.throughput.per_second(live.now)
         if not speed and group.workload.in_flight and now_us - row.started_at_us > _PATIENCE_US:
             reasons.append(
