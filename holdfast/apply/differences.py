@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
+from itertools import islice
 from typing import Literal, NamedTuple
 
 from holdfast import Client
@@ -13,6 +14,10 @@ from holdfast.apply.kinds import AUDIT_TRAIL, KINDS
 from holdfast.apply.toml_text import Keys, Table, dotted
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.errors import HoldfastError
+from holdfast.operations.doubled_routes import find_doubled
+
+#: The number of pairs grows with the square of the routes, so a run reports only the first ones.
+_MAX_DOUBLED = 50
 
 
 class Difference(NamedTuple):
@@ -20,11 +25,12 @@ class Difference(NamedTuple):
 
     Attributes:
         cause: "spared" if the file asks for a harmful change, "omitted" for a value that the entry's section
-            omits, "unnamed" for an entry without a section, and "unchecked" for what an export leaves out.
+            omits, "unnamed" for an entry without a section, "unchecked" for what an export leaves out, and
+            "doubled" for a route whose records another route copies too.
     """
 
     keys: Keys
-    cause: Literal["spared", "omitted", "unnamed", "unchecked"]
+    cause: Literal["spared", "omitted", "unnamed", "unchecked", "doubled"]
     text: str
 
     def __str__(self) -> str:
@@ -32,7 +38,7 @@ class Difference(NamedTuple):
 
     def fails(self, *, strict: bool) -> bool:
         """Tell whether this difference fails a check."""
-        return self.cause == "spared" or (strict and self.cause != "unchecked")
+        return self.cause == "spared" or (strict and self.cause in ("omitted", "unnamed"))
 
 
 def with_names(entries: Entries, patterns: Sequence[str]) -> Entries:
@@ -53,6 +59,25 @@ def ignored(named: Entries) -> list[Difference]:
     """Return the entries of the files that no run applies."""
     text = "ignored, because only `holdfast repartition` manages this route; remove it from the file"
     return [Difference(keys, "unchecked", text) for keys in named if is_repartitioning_route(keys)]
+
+
+async def doubled(copy: Client, named: Entries) -> list[Difference]:
+    """Return the files' routes that share records and a target with another route after the rehearsal."""
+    wanted = {keys[1] for keys in named if keys[0] == "routes"}
+    if not wanted:
+        return []
+    topics = [topic.name for topic in await copy.topics()]
+    pairs = (it for it in find_doubled(await copy.routes(), topics, wanted) if it.kept.name in wanted)
+    return [
+        Difference(
+            ("routes", pair.kept.name),
+            "doubled",
+            f"routes {pair.problem}; {pair.advice}"
+            + (", also in the file" if pair.deletion and pair.spare.name in wanted else "")
+            + (f": {pair.deletion}" if pair.deletion else ""),
+        )
+        for pair in islice(pairs, _MAX_DOUBLED)
+    ]
 
 
 def why_left_out(keys: Keys, present: Entries) -> str:

@@ -105,6 +105,7 @@ async def plan(
         await _fill(copy, present)
         changes, failed = await _rehearse(copy, drafts)
         refused |= failed
+        left += await differences.doubled(copy, entries)
         after = present | {change.keys: change.after for change in changes}
         for keys in (keys for keys in entries if keys in present):
             with _logged_warnings():

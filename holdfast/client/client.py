@@ -216,7 +216,7 @@ class Client(
             key: records of one key keep their order. Text is encoded as UTF-8; an integer or a UUID is the
                 same key as its text.
             headers: names and values, which are encoded like keys. You can pass the headers of a consumed
-                record, and the client removes those that mark it as redriven.
+                record, and the client removes ``holdfast-route`` and those that mark it as redriven.
             timestamp: the event time, as a datetime with a time zone or as microseconds since the Unix epoch.
                 The default is now.
             timeout: the seconds to wait; the default is ``delivery_timeout``. If you pass less and it

@@ -26,6 +26,7 @@ from holdfast.errors import HoldfastError, PermissionDeniedError, Unauthenticate
 from holdfast.operations import findings
 from holdfast.operations.archive import of_archive
 from holdfast.operations.disks import Space, of_slow_leader, of_space, space_of
+from holdfast.operations.doubled_routes import needs_topics, of_doubled
 from holdfast.operations.findings import Expiry, Finding
 from holdfast.operations.readings import of_readings
 from holdfast.operations.sites import of_sites
@@ -116,6 +117,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     groups = await checks.listed(bus.groups(timeout=timeout)) if health.leader_id is not None else []
     found += islice(findings.of_dropped_topics(groups), limit)
     found += islice(findings.of_both_ends(routes, groups), limit)
+    topics = await checks.listed(bus.topics(timeout=timeout)) if needs_topics(routes) else []
+    found += islice(of_doubled(routes, [topic.name for topic in topics]), limit)
     if checks.failures:
         found.append(Finding("unchecked", "warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")

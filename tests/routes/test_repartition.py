@@ -394,7 +394,7 @@ async def test_status_lists_each_missing_step_until_it_is_done(bus, test):
     await start(bus, "old", "new")
     steps = [
         ("repartition move old g", lambda: move(bus, "old", "g")),
-        ("route out reads", lambda: bus.set_route("out", ["old", "new"], to="down")),
+        ("route out reads", lambda: bus.set_route("out", "new", to="down")),
         ("move its publishers", lambda: test.advance(61)),
         ("delayed records", lambda: bus.cancel_delayed("old", "later")),
         ("schedule daily", lambda: bus.set_schedule("daily", "new", b"", every="1d")),

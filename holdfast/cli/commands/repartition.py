@@ -98,7 +98,7 @@ def status(
 ) -> Result:
     """Show what remains to do before you move publishers and delete the old topic.
 
-    The command first waits until the route has copied all records that were published so far. It also
+    The command first waits until the routes from OLD have copied all records published so far. It also
     lists the named delayed records, quotas and grants that the move does not carry over; these do not change
     the exit status.
     """

@@ -97,6 +97,9 @@ def set_route(
     if effect := counting(session, lambda bus: of_route_filter(bus, name, condition or ""))():
         question = f"Change the filter of route {name}?"
         confirm(yes, "", question, "nothing was changed", count=lambda: effect, scripts_pass=True)
+    from holdfast.operations.route_commands import dropped_dead_letter, find_definition
+
+    former = None if dead_letter else session.call(lambda bus: find_definition(bus, name, session.timeout))
     route = session.call(
         lambda bus: bus.set_route(
             name,
@@ -110,6 +113,8 @@ def set_route(
             timeout=session.timeout,
         )
     )
+    if warning := dropped_dead_letter(former, route):
+        note(f"warning: {warning}")
     return Result(route, _describe(route))
 
 

@@ -14,12 +14,13 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 
-from holdfast import Client, Condition, Cut, DeadLetterFilter, GroupDefinition, GroupInfo, Record, RouteInfo
+from holdfast import Client, Cut, DeadLetterFilter, GroupDefinition, GroupInfo, Record, RouteInfo
 from holdfast.common.redrives import is_for
 from holdfast.common.repartitioning import is_repartitioning, original_of
 from holdfast.conditions.deletions import is_from_erase
 from holdfast.errors import FailedPreconditionError
 from holdfast.headers import ROUTE
+from holdfast.operations.repartition.expressions import tells_copies_apart
 from holdfast.operations.repartition.start import find_route
 from holdfast.text.places import format_place
 from holdfast.text.shell import command
@@ -152,8 +153,7 @@ async def count_failed(bus: Client, route: RouteInfo) -> int:
 
 async def _check_movable(bus: Client, route: RouteInfo, group: GroupInfo) -> None:
     name, where = group.name, str(definition_of(group).where or "")
-    reads = Condition(where).variables if where else frozenset()
-    if ROUTE in where or ("topic" in reads and route.to not in where) or ("key" in reads and route.new_key):
+    if tells_copies_apart(where, route):
         raise FailedPreconditionError(
             f"the filter of group {name} could skip the copies of records that it selects, because a copy "
             f"has another topic, header {ROUTE} or key; first change the filter: {where}"

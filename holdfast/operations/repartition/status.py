@@ -12,9 +12,9 @@ from typing import cast
 
 from holdfast import Client, RouteInfo
 from holdfast.common.identities import Action
-from holdfast.common.repartitioning import is_repartitioning
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError
 from holdfast.operations.repartition.move import count_failed, definition_of
+from holdfast.operations.repartition.readers import of_reading_routes
 from holdfast.operations.repartition.start import find_route
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command
@@ -43,7 +43,7 @@ async def status(bus: Client, old: str, *, quiet: float = 60.0, timeout: float =
 
     Args:
         quiet: the old topic counts as in use until it has had no record for so many seconds.
-        timeout: the seconds to wait until the route has copied all records that were published so far.
+        timeout: the seconds to wait until a route has copied all records that were published so far.
     """
     route = await find_route(bus, old)
     behind = [each async for each in _of_delayed(bus, old, route.to)]
@@ -57,8 +57,13 @@ async def status(bus: Client, old: str, *, quiet: float = 60.0, timeout: float =
                 "have grants for; others may still use %s, so let an administrator run this command too",
                 old,
             )
-    first = [each async for each in _of_route(bus, route, timeout)]
-    first += [each async for each in _of_readers(bus, old, route)]
+    lagging = [each async for each in _of_route(bus, route, timeout)]
+    first = lagging + [each async for each in _of_losses(bus, route)]
+    first += [
+        f"group {group} reads {old}: {command('repartition move', old, group)}"
+        for group in await unmoved_groups(bus, old)
+    ]
+    first += [each async for each in of_reading_routes(bus, route, timeout, has_copied_all=not lagging)]
     first += [each async for each in _of_outboxes(bus, old)]
     later = [each async for each in _of_writers(bus, old, quiet)]
     return Status(route.name, route.to, first, first + later, behind)
@@ -72,30 +77,18 @@ async def unmoved_groups(bus: Client, old: str) -> list[str]:
 
 async def _of_route(bus: Client, route: RouteInfo, timeout: float) -> AsyncIterator[str]:
     try:
-        route = await bus.wait_for_route(route.name, timeout=timeout)
+        await bus.wait_for_route(route.name, timeout=timeout)
     except DeadlineExceededError as late:
         yield late.message
     if route.dead_letter and (failed := await count_failed(bus, route)):
         redrive = command("dead-letter redrive", route.dead_letter)
         yield f"the route has {counted(failed, 'dead letter')}; fix the cause, and run: {redrive}"
+
+
+async def _of_losses(bus: Client, route: RouteInfo) -> AsyncIterator[str]:
+    route = await bus.route(route.name)  # The counts may have grown while the route caught up.
     if lost := route.missed + (0 if route.dead_letter else route.errors):
         yield f"the route has not copied {counted(lost, 'record')}: {command('route describe', route.name)}"
-
-
-async def _of_readers(bus: Client, old: str, route: RouteInfo) -> AsyncIterator[str]:
-    for group in await unmoved_groups(bus, old):
-        yield f"group {group} reads {old}: {command('repartition move', old, group)}"
-    for other in await bus.routes():
-        if other.name == route.name or not other.reads(old):
-            continue
-        # `holdfast apply` of release 0.7 could create such a second route.
-        if other.to == route.to and is_repartitioning(other.name):
-            yield f"a second route doubles the records of {route.to}: {command('route delete', other.name)}"
-        elif not other.reads(route.to):
-            yield (
-                f"route {other.name} reads {old}; when nothing else is missing here and the publishers have "
-                f"stopped, add {route.to} to its sources"
-            )
 
 
 async def _of_outboxes(bus: Client, old: str) -> AsyncIterator[str]:

@@ -209,9 +209,23 @@ async def a_route_that_cannot_read_the_value(scene):
     await bus.set_route("copy", "orders", to="copies")
 
 
+@row("routes_double")
+async def a_renamed_route_beside_its_former_self(scene):
+    bus = await route(scene)
+    await bus.set_route("renamed", "orders", to="copies")
+
+    async def catch_up(line):
+        await scene.run("holdfast route wait copy")
+        return f"{line} --yes"
+
+    yield catch_up
+    assert [each.name for each in await bus.routes()] == ["renamed"]
+
+
 @row("both_ends")
 async def a_group_that_gets_each_record_twice(scene):
     bus = await route(scene)
+    await bus.delete_route("copy")
     await bus.set_route("repartition.orders.1", "orders", to="copies")
     await bus.create_group("billing", GroupDefinition(topics=["orders", "copies"]))
     yield
