@@ -59,6 +59,8 @@ def encode_audited(
     batches: Sequence[bytes] = (),
     *,
     is_decision: bool = False,
+    address: str = "",
+    is_unlisted: bool = False,
 ) -> bytes:
     """Frame an operation with an audit record, which is appended if the operation changes anything.
 
@@ -67,9 +69,16 @@ def encode_audited(
         record: a batch with one record that says who asked for the change and why.
         timestamp_us: the timestamp of that record.
         is_decision: append the record even if nothing changes.
+        address: the host from which the call came.
+        is_unlisted: keep the record outside the audit topic. ``record`` is then its JSON, not a batch.
     """
     wrapped = log_pb2.AuditedOp(
-        op=op, batch_length=len(record), timestamp_us=timestamp_us, is_decision=is_decision
+        op=op,
+        batch_length=len(record),
+        timestamp_us=timestamp_us,
+        is_decision=is_decision,
+        address=address,
+        is_unlisted=is_unlisted,
     )
     return encode_op(log_pb2.Op(audited=wrapped), (*batches, record))
 

@@ -5,10 +5,8 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from holdfast.common.audit_records import AUDIT_TOPIC as AUDIT_TOPIC  # noqa: PLC0414
 from holdfast.errors import InvalidArgumentError
-
-#: This topic is created with the first audit record. It also records changes to itself, and its deletion.
-AUDIT_TOPIC = "holdfast.audit"
 
 MAX_NAME = 249
 _NAME = re.compile(rf"[A-Za-z0-9._-]{{1,{MAX_NAME}}}")

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     )
     from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
     from holdfast.client.model.bookmark import Bookmark
+    from holdfast.client.model.changes import Change
     from holdfast.client.model.cluster_health import BrokerHealth, ClusterHealth
     from holdfast.client.model.compaction import CompactionProgress
     from holdfast.client.model.cut import Cut
@@ -123,6 +124,7 @@ _HOMES = {
     "client.appender": ("Appender", "NewRecord"),
     "client.model.access": ("AccessCheck", "Grant", "TokenInfo"),
     "client.model.backlog": ("BacklogLimit", "GroupBacklog"),
+    "client.model.changes": ("Change",),
     "client.model.compaction": ("CompactionProgress",),
     "client.model.bookmark": ("Bookmark",),
     "client.model.cut": ("Cut",),
@@ -242,6 +244,7 @@ __all__ = [
     "Bookmark",
     "Breaker",
     "BrokerHealth",
+    "Change",
     "Client",
     "ClientHealth",
     "ClientOptions",

@@ -18,6 +18,8 @@ class Kind(IntEnum):
     ROUTE = 2
     REPLAY = 3
     SCHEMA = 4
+    CHANGE = 5
+    ANNEX = 6
 
 
 def read(r: Reader, kind: Kind, name: str) -> bytes | None:

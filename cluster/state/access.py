@@ -75,7 +75,7 @@ def _check_grants(context: EntryContext, op: log_pb2.ChangeAccessOp) -> tuple[li
             f"{named} grants in one change; at most {limits.max_grants_per_change} are allowed",
             metadata={"field": "grants", "limit": str(limits.max_grants_per_change)},
         )
-    allow, disallow = _rows(op.allow), _rows(op.disallow)
+    allow, disallow = grant_rows(op.allow), grant_rows(op.disallow)
     both = next((grant for grant in allow if grant in disallow), None)
     if both is not None:
         raise InvalidArgumentError(
@@ -92,7 +92,7 @@ def _check_grants(context: EntryContext, op: log_pb2.ChangeAccessOp) -> tuple[li
     return given, taken
 
 
-def _rows(grants: Iterable[access_pb2.Grant]) -> dict[GrantRow, None]:
+def grant_rows(grants: Iterable[access_pb2.Grant]) -> dict[GrantRow, None]:
     """Check the grants and return their rows in order, without duplicates."""
     rows: dict[GrantRow, None] = {}
     for grant in grants:

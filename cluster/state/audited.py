@@ -1,4 +1,4 @@
-"""Applies AuditedOp, which makes a change and appends its audit record in one log entry."""
+"""Applies AuditedOp, which makes a change and keeps its audit record in one log entry."""
 
 from __future__ import annotations
 
@@ -6,14 +6,18 @@ from collections.abc import Callable, Iterator
 
 from holdfast.cluster.names import AUDIT_TOPIC as AUDIT_TOPIC  # noqa: PLC0414
 from holdfast.cluster.state.append import check_append, store_append
+from holdfast.cluster.state.change_retention import keep_unlisted
+from holdfast.cluster.state.changed_states import change_from, state_of
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.topic_ops import define_topic
-from holdfast.common.feature_levels import DECISIONS
+from holdfast.common.feature_levels import DECISIONS, FORMER_VALUES
 from holdfast.errors import InvalidArgumentError, MalformedBatchError
-from holdfast.storage import topics
+from holdfast.storage import changes, topics
 from holdfast.storage.port import Table, Writer
 from holdfast.v1 import log_pb2
+from holdfast.v1.changes_pb2 import Change
 
+_MAX_ADDRESS = 64
 #: This function applies an operation whose payload is the given part of the log entry.
 CarryOut = Callable[[EntryContext, log_pb2.Op, int, int], log_pb2.OpResult]
 
@@ -21,7 +25,7 @@ CarryOut = Callable[[EntryContext, log_pb2.Op, int, int], log_pb2.OpResult]
 def audited(
     carry_out: CarryOut, context: EntryContext, op: log_pb2.AuditedOp, blob_start: int, blob_length: int
 ) -> log_pb2.OpResult:
-    """Apply the inner operation, if any, and append the audit record if that changed a row or was a decision.
+    """Apply the inner operation, if any, and keep the audit record if that changed a row or was a decision.
 
     Nothing can refuse the record after the operation: the record has no producer and no idempotency key,
     the topic's limits are not checked, and the topic is created even at the limit of topics. All records go
@@ -37,13 +41,15 @@ def audited(
             f"a record of {length} bytes for the audit topic, in a blob of {blob_length}; "
             f"at most {context.limits.max_audit_bytes} are taken"
         )
+    start, has_values = blob_start + blob_length - length, context.level >= FORMER_VALUES.level
     if not op.HasField("op") and length == blob_length:
-        _append(context, blob_start, length, op.timestamp_us)
+        _keep(context, op, start, Change())
         return log_pb2.OpResult()
     if inner.WhichOneof("op") == "audited":
         raise InvalidArgumentError("an audited operation within another one")
     # Write earlier operations' pending reference counts now, or they would look like this operation's change.
     context.count_references()
+    before = state_of(context, inner) if has_values else None
     noting = _NotingWriter(context.w)
     context.w = noting
     try:
@@ -51,15 +57,26 @@ def audited(
     finally:
         context.w = noting.w
     if noting.changed or (op.is_decision and context.level >= DECISIONS.level):
-        _append(context, blob_start + blob_length - length, length, op.timestamp_us)
+        _keep(context, op, start, change_from(before, context, inner) if has_values else Change())
     return result
 
 
-def _append(context: EntryContext, start: int, length: int, timestamp_us: int) -> None:
+def _keep(context: EntryContext, op: log_pb2.AuditedOp, start: int, change: Change) -> None:
+    """Keep the record as an unlisted change, or append it and keep the rest of the change as its annex."""
+    change.address = op.address[:_MAX_ADDRESS]
+    if op.is_unlisted:
+        change.record = bytes(context.entry[start : start + op.batch_length])
+        keep_unlisted(context, change.SerializeToString(deterministic=True))
+        return
     topic = topics.find(context.w, AUDIT_TOPIC) or define_topic(context, AUDIT_TOPIC, 1)
-    op = log_pb2.AppendOp(topic_id=topic.id)
-    op.batches.add(count=1, length=length, min_timestamp_us=timestamp_us, max_timestamp_us=timestamp_us)
-    store_append(context, op, check_append(context, op, start, length), log_pb2.OpResult().append.acks)
+    append, acks = log_pb2.AppendOp(topic_id=topic.id), log_pb2.OpResult().append.acks
+    length, time_us = op.batch_length, op.timestamp_us
+    append.batches.add(count=1, length=length, min_timestamp_us=time_us, max_timestamp_us=time_us)
+    store_append(context, append, check_append(context, append, start, length), acks)
+    if change.ByteSize():
+        change.time_us = context.time_us
+        annex = change.SerializeToString(deterministic=True)
+        changes.write_annex(context.w, topic.id, acks[0].base_offset, annex)
 
 
 class _NotingWriter(Writer):

@@ -5,12 +5,42 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 
+from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_view import definition_of, stored
-from holdfast.storage import groups, partitions
+from holdfast.common.group_position import GroupPosition
+from holdfast.storage import groups, partitions, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
+
+
+def topics_of(reader: Reader, group: str, definition: Definition | None) -> list[TopicRow]:
+    """Return the existing topics that a definition reads, or in which a group has offsets, by id."""
+    placed = {each.topic_id for each in groups.offsets(reader, group)}
+    if definition is not None and definition.patterns:
+        return [each for each in topics.scan(reader) if each.id in placed or definition.reads(each.name)]
+    named = (topics.find(reader, name) for name in (definition.topics if definition else ()))
+    ids = placed | {topic.id for topic in named if topic is not None}
+    return [topic for topic_id in sorted(ids) if (topic := topics.read(reader, topic_id)) is not None]
+
+
+def position_in(
+    reader: Reader, group: str, chosen: Iterable[TopicRow], start_of: Callable[..., int]
+) -> GroupPosition:
+    """Return a group's position in some topics. Where the group has not begun, that is its start."""
+    explicit, late = reading_rules((groups.read(reader, group) or GroupRow()).definition)
+    found = {}
+    for topic in chosen:
+        floors = {each.partition: each.offset for each in groups.offsets(reader, group, topic.id)}
+        offsets = []
+        for _, number, state in partitions.scan_states(reader, topic.id):
+            floor = floors.get(number)
+            if floor is None and explicit is not None:
+                floor = start_of(reader, explicit, topic, number, late=late)
+            offsets.append(max(floor or 0, state.start_offset))
+        found[topic.name] = (topic.id, tuple(offsets))
+    return GroupPosition(applied_configuration(reader).history.hex(), found)
 
 
 def floors_of(

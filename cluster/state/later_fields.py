@@ -21,6 +21,7 @@ from holdfast.common.feature_levels import (
     CUTS,
     DELAYS,
     ERASE,
+    FORMER_VALUES,
     GROUP_RATES,
     MISSED,
     NARROWING,
@@ -54,6 +55,8 @@ SINCE: Mapping[str, Feature] = {
         if each.feature
     },
     "holdfast.v1.Op.principal": PRINCIPALS,
+    "holdfast.v1.AuditedOp.address": FORMER_VALUES,
+    "holdfast.v1.AuditedOp.is_unlisted": FORMER_VALUES,
     "holdfast.v1.UpdateTopicOp.unchanged": PARTIAL_UPDATES,
     "holdfast.v1.GroupDefinition.tenant_rate_seconds": TENANTS,
     "holdfast.v1.GroupDefinition.rate_limit_seconds": GROUP_RATES,

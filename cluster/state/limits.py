@@ -47,6 +47,8 @@ class StateLimits:
         max_named_replays: named replays, including finished ones.
         max_backlog_limits: groups for which one topic sets a backlog limit.
         max_audit_bytes: bytes of the audit batch in one AuditedOp.
+        max_unlisted_bytes: bytes of the changes that are kept outside the audit topic. Beyond this, the
+            oldest are deleted.
         max_delayed: delayed records of all topics.
         max_delayed_bytes: bytes of the keys, values and headers of all delayed records.
         max_delay_changes: records that one TransactOp delays or cancels.
@@ -88,6 +90,7 @@ class StateLimits:
     max_named_replays: int = 1_000
     max_backlog_limits: int = 8
     max_audit_bytes: int = 64 << 10
+    max_unlisted_bytes: int = 16 << 20
     max_delayed: int = 1_000_000
     max_delayed_bytes: int = 1 << 30
     max_delay_changes: int = 4_096

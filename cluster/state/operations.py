@@ -11,6 +11,7 @@ from holdfast.cluster.state.access import change_access
 from holdfast.cluster.state.append import apply_append
 from holdfast.cluster.state.archive_losses import forget_chunks, report_damage
 from holdfast.cluster.state.audited import audited
+from holdfast.cluster.state.change_retention import expire_changes
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.erase import erase, erase_step
 from holdfast.cluster.state.fire import fire
@@ -104,6 +105,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "trim": Operation(trim, touches=Touches.PARTITIONS | Touches.PRODUCERS),
     "expire_producers": Operation(expire_producers, touches=Touches.PRODUCERS),
     "expire_marks": Operation(expire_marks),
+    "expire_changes": Operation(expire_changes, since.FORMER_VALUES),
     "rewind_clock": Operation(rewind_clock, since.CLOCK_REWINDS, Touches.PARTITIONS | Touches.PRODUCERS),
     "commit_offsets": Operation(commit_offsets),
     "put_group": Operation(put_group),

@@ -21,7 +21,7 @@ def change_quota(context: EntryContext, op: log_pb2.ChangeQuotaOp) -> log_pb2.Op
         HoldfastError: the operation was refused, and nothing was written.
     """
     w, wanted = context.w, op.quota
-    _check_names(wanted)
+    check_quota_names(wanted)
     known = quotas.read(w, wanted.identity, wanted.topic)
     if op.remove:
         if known is not None:
@@ -54,7 +54,8 @@ def read_quotas(r: Reader) -> list[quotas_pb2.Quota]:
     return sorted(found, key=lambda each: (each.identity, each.topic))
 
 
-def _check_names(quota: quotas_pb2.Quota) -> None:
+def check_quota_names(quota: quotas_pb2.Quota) -> None:
+    """Raise ``InvalidArgumentError`` if a quota's identity or topic is malformed."""
     if quota.identity != EACH:
         check_identity(quota.identity)
     if quota.topic:

@@ -12,6 +12,7 @@ from holdfast.cli.commands import (
     asyncapi,
     auth,
     backup,
+    changes,
     cluster,
     console,
     consume,
@@ -112,6 +113,7 @@ app.add_typer(delayed.app, name="delayed", rich_help_panel=_DATA)
 app.add_typer(schedule.app, name="schedule", rich_help_panel=_DATA)
 app.command("apply", rich_help_panel=_STATE)(apply.apply)
 app.command("asyncapi", rich_help_panel=_STATE)(asyncapi.asyncapi)
+app.command("changes", rich_help_panel=_STATE)(changes.changes)
 app.command("doctor", rich_help_panel=_STATE)(doctor.doctor)
 app.add_typer(topic.app, name="topic", rich_help_panel=_STATE)
 app.add_typer(group.app, name="group", rich_help_panel=_STATE)

@@ -16,6 +16,7 @@ import grpc
 from holdfast.client.calls.access import AccessCalls
 from holdfast.client.calls.archive import ArchiveCalls
 from holdfast.client.calls.backup import BackupCalls
+from holdfast.client.calls.changes import ChangeCalls
 from holdfast.client.calls.cluster import ClusterCalls
 from holdfast.client.calls.dead_letters import DeadLetterCalls
 from holdfast.client.calls.erasing import EraseCalls
@@ -68,6 +69,7 @@ _NAME_TYPES = (str, bytes)
 
 class Client(
     FindCalls,
+    ChangeCalls,
     ResolvingCalls,
     ReadingCalls,
     MemberCalls,

@@ -120,6 +120,8 @@ POSTPONING = Feature(8, "telling a postponed record from a failed one needs")
 GROUP_RATES = Feature(8, "a rate limit for a whole group needs")
 
 ANY_LETTER_LIMIT = Feature(9, "a dead-letter topic with a small size limit needs")
+#: Every cluster keeps the audit trail, with the callers' addresses and the former values.
+FORMER_VALUES = Feature(9, "former values in the audit trail need")
 #: A dead letter says that it was made of a dead letter, and groups skip and count it behind a pattern.
 NESTED_LETTERS = Feature(9, "skipping dead letters of dead letters needs")
 SPREAD_MERGES = Feature(9, "spreading merged transactions needs")

@@ -14,6 +14,7 @@ from typing import Any
 
 from holdfast.errors import ConfigurationError, StorageError
 from holdfast.file_stores.port import Target
+from holdfast.text.passwords import hide_passwords
 
 #: Matches the messages of transient errors, which have no type of their own: those that the library has
 #: retried (5xx, timeouts, broken connections), answers that were cut off, and the 4xx errors by which S3
@@ -24,8 +25,6 @@ _TRANSIENT = re.compile(
 )
 _NOT_IMPLEMENTED = re.compile(r"not ?(yet )?implemented", re.IGNORECASE)
 _ERROR_CODE = re.compile(r"<Code>(\w+)</Code>")
-#: Matches the password in an endpoint's URL, which the library's errors quote. It may contain slashes.
-_PASSWORD = re.compile(r"(://[^/:\s]*:)\S+@")
 
 
 class StoreUnavailableError(StorageError):
@@ -42,7 +41,7 @@ class ObjectStore(Target):
     """
 
     def __init__(self, url: str) -> None:
-        self._shown = _hide_passwords(url)
+        self._shown = hide_passwords(url)
         try:
             import obstore  # noqa: PLC0415  (an extra)
             from obstore.exceptions import BaseError  # noqa: PLC0415
@@ -176,12 +175,8 @@ def _safe_cause(error: BaseException) -> FileNotFoundError | None:
     return FileNotFoundError() if isinstance(error, FileNotFoundError) else None
 
 
-def _hide_passwords(text: str) -> str:
-    return _PASSWORD.sub(r"\1***@", text)
-
-
 def _brief(error: BaseException) -> str:
     """Return the first line of an error, and the code from the server's answer, which may follow it."""
-    line = _hide_passwords(str(error)).strip().partition("\n")[0].partition("<?xml")[0].rstrip(": ")[:400]
+    line = hide_passwords(str(error)).strip().partition("\n")[0].partition("<?xml")[0].rstrip(": ")[:400]
     code = _ERROR_CODE.search(str(error))
     return line if code is None else f"{line} ({code[1]})"

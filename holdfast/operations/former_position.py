@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from holdfast import Client, GroupDefinition, GroupPosition
 from holdfast.errors import FailedPreconditionError
-from holdfast.settings.groups import GROUP_SETTINGS
+from holdfast.settings.commands import group_creation
 from holdfast.text.places import format_place
 from holdfast.text.shell import command
 
@@ -36,12 +36,7 @@ async def before_deletion(bus: Client, name: str) -> Former:
 
     def advice(at: GroupPosition) -> str:
         own = definition or GroupDefinition(topics=list(at.topics))
-        options: dict[str, Any] = {
-            each.option.removeprefix("--"): each.format(value)
-            for each in GROUP_SETTINGS.values()
-            if (value := each.value_in(own)) != each.default
-        }
-        return f"to create it again: {command('group create', name, **options | {'start': at})}"
+        return f"to create it again: {group_creation(name, own, at)}"
 
     return await _read(bus, name, advice)
 

@@ -32,7 +32,6 @@ from holdfast.client.calls.replays import NamedReplayCalls
 from holdfast.client.calls.routes import RouteCalls
 from holdfast.client.calls.schemas import SchemaCalls
 from holdfast.client.calls.timers import TimerCalls
-from holdfast.client.calls.topic_requests import to_topic_info
 from holdfast.client.calls.topics import new_topic_limits, warn_of_kept_settings
 from holdfast.client.client import Client
 from holdfast.client.consuming.link import OnRefusal
@@ -51,6 +50,7 @@ from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.parameters import method_like_function
 from holdfast.client.model.times import Duration, Time, seconds_of, to_wait
+from holdfast.client.model.topics import to_topic_info
 from holdfast.client.model.types import Ack, Batch, Record
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.transaction import Transaction

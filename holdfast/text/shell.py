@@ -25,4 +25,16 @@ def command(words: str, *arguments: object, **options: object) -> str:
             elif each is not None and each is not False and each != "":
                 text = each.isoformat().replace("+00:00", "Z") if isinstance(each, datetime) else str(each)
                 parts += [f"{flag}={text}"] if text.startswith("-") else [flag, text]
-    return shlex.join([*parts, "--", *given] if guarded else parts)
+    return " ".join(map(_quoted, [*parts, "--", *given] if guarded else parts))
+
+
+def _quoted(word: str) -> str:
+    """Quote a word. One with control characters gets the escapes of ``$'…'``, so that it can be printed."""
+    if word.isprintable():
+        return shlex.quote(word)
+    return "$'" + "".join(c if c.isprintable() and c not in "\\'!" else _escaped(c) for c in word) + "'"
+
+
+def _escaped(character: str) -> str:
+    # Unlike hexadecimal escapes, three octal digits never run into the next character.
+    return "".join(f"\\{byte:03o}" for byte in character.encode(errors="surrogateescape"))

@@ -78,7 +78,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "report_damage", "forget_chunks", "set_archive", "check_archive", "open_object", "store_chunks", "settle_objects", "add_trace", "hold", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "report_damage", "forget_chunks", "set_archive", "check_archive", "open_object", "store_chunks", "settle_objects", "add_trace", "hold", "expire_changes", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -126,6 +126,7 @@ class Op(_message.Message):
     SETTLE_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     ADD_TRACE_FIELD_NUMBER: _ClassVar[int]
     HOLD_FIELD_NUMBER: _ClassVar[int]
+    EXPIRE_CHANGES_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -174,8 +175,9 @@ class Op(_message.Message):
     settle_objects: SettleObjectsOp
     add_trace: AddTraceOp
     hold: HoldOp
+    expire_changes: ExpireChangesOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., report_damage: _Optional[_Union[ReportDamageOp, _Mapping]] = ..., forget_chunks: _Optional[_Union[ForgetChunksOp, _Mapping]] = ..., set_archive: _Optional[_Union[SetArchiveOp, _Mapping]] = ..., check_archive: _Optional[_Union[ArchiveCheck, _Mapping]] = ..., open_object: _Optional[_Union[OpenObjectOp, _Mapping]] = ..., store_chunks: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., settle_objects: _Optional[_Union[SettleObjectsOp, _Mapping]] = ..., add_trace: _Optional[_Union[AddTraceOp, _Mapping]] = ..., hold: _Optional[_Union[HoldOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., report_damage: _Optional[_Union[ReportDamageOp, _Mapping]] = ..., forget_chunks: _Optional[_Union[ForgetChunksOp, _Mapping]] = ..., set_archive: _Optional[_Union[SetArchiveOp, _Mapping]] = ..., check_archive: _Optional[_Union[ArchiveCheck, _Mapping]] = ..., open_object: _Optional[_Union[OpenObjectOp, _Mapping]] = ..., store_chunks: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., settle_objects: _Optional[_Union[SettleObjectsOp, _Mapping]] = ..., add_trace: _Optional[_Union[AddTraceOp, _Mapping]] = ..., hold: _Optional[_Union[HoldOp, _Mapping]] = ..., expire_changes: _Optional[_Union[ExpireChangesOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches", "schema_revision")
@@ -1170,16 +1172,26 @@ class TokenRow(_message.Message):
     def __init__(self, id: _Optional[str] = ..., secret_hash: _Optional[bytes] = ..., identity: _Optional[str] = ..., created_at_us: _Optional[int] = ..., expires_at_us: _Optional[int] = ..., note: _Optional[str] = ...) -> None: ...
 
 class AuditedOp(_message.Message):
-    __slots__ = ("op", "batch_length", "timestamp_us", "is_decision")
+    __slots__ = ("op", "batch_length", "timestamp_us", "is_decision", "address", "is_unlisted")
     OP_FIELD_NUMBER: _ClassVar[int]
     BATCH_LENGTH_FIELD_NUMBER: _ClassVar[int]
     TIMESTAMP_US_FIELD_NUMBER: _ClassVar[int]
     IS_DECISION_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    IS_UNLISTED_FIELD_NUMBER: _ClassVar[int]
     op: Op
     batch_length: int
     timestamp_us: int
     is_decision: bool
-    def __init__(self, op: _Optional[_Union[Op, _Mapping]] = ..., batch_length: _Optional[int] = ..., timestamp_us: _Optional[int] = ..., is_decision: bool = ...) -> None: ...
+    address: str
+    is_unlisted: bool
+    def __init__(self, op: _Optional[_Union[Op, _Mapping]] = ..., batch_length: _Optional[int] = ..., timestamp_us: _Optional[int] = ..., is_decision: bool = ..., address: _Optional[str] = ..., is_unlisted: bool = ...) -> None: ...
+
+class ExpireChangesOp(_message.Message):
+    __slots__ = ("before_us",)
+    BEFORE_US_FIELD_NUMBER: _ClassVar[int]
+    before_us: int
+    def __init__(self, before_us: _Optional[int] = ...) -> None: ...
 
 class SettleResult(_message.Message):
     __slots__ = ("flows",)

@@ -7,6 +7,7 @@ from google.protobuf.message import Message
 from holdfast.v1 import access_pb2
 from holdfast.v1 import archive_pb2
 from holdfast.v1 import bus_pb2
+from holdfast.v1 import changes_pb2
 from holdfast.v1 import cluster_pb2
 from holdfast.v1 import erasures_pb2
 from holdfast.v1 import groups_pb2
@@ -61,6 +62,49 @@ class EventBus:
     TransactMany = Method[bus_pb2.TransactManyRequest, bus_pb2.TransactManyResponse]("/holdfast.v1.EventBus/TransactMany", bus_pb2.TransactManyResponse)
 
 
+class Quotas:
+    SetQuota = Method[quotas_pb2.SetQuotaRequest, quotas_pb2.SetQuotaResponse]("/holdfast.v1.Quotas/SetQuota", quotas_pb2.SetQuotaResponse)
+    RemoveQuota = Method[quotas_pb2.RemoveQuotaRequest, quotas_pb2.RemoveQuotaResponse]("/holdfast.v1.Quotas/RemoveQuota", quotas_pb2.RemoveQuotaResponse)
+    ListQuotas = Method[quotas_pb2.ListQuotasRequest, quotas_pb2.ListQuotasResponse]("/holdfast.v1.Quotas/ListQuotas", quotas_pb2.ListQuotasResponse)
+
+
+class Routes:
+    SetRoute = Method[routes_pb2.SetRouteRequest, routes_pb2.SetRouteResponse]("/holdfast.v1.Routes/SetRoute", routes_pb2.SetRouteResponse)
+    SeekRoute = Method[routes_pb2.SeekRouteRequest, routes_pb2.SeekRouteResponse]("/holdfast.v1.Routes/SeekRoute", routes_pb2.SeekRouteResponse)
+    GetRoute = Method[routes_pb2.GetRouteRequest, routes_pb2.GetRouteResponse]("/holdfast.v1.Routes/GetRoute", routes_pb2.GetRouteResponse)
+    ListRoutes = Method[routes_pb2.ListRoutesRequest, routes_pb2.ListRoutesResponse]("/holdfast.v1.Routes/ListRoutes", routes_pb2.ListRoutesResponse)
+    DeleteRoute = Method[routes_pb2.DeleteRouteRequest, routes_pb2.DeleteRouteResponse]("/holdfast.v1.Routes/DeleteRoute", routes_pb2.DeleteRouteResponse)
+    ExplainRoutes = Method[routes_pb2.ExplainRoutesRequest, routes_pb2.ExplainRoutesResponse]("/holdfast.v1.Routes/ExplainRoutes", routes_pb2.ExplainRoutesResponse)
+    TestRoute = Method[routes_pb2.TestRouteRequest, routes_pb2.TestRouteResponse]("/holdfast.v1.Routes/TestRoute", routes_pb2.TestRouteResponse)
+
+
+class Delays:
+    Transact = Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse]("/holdfast.v1.Delays/Transact", bus_pb2.TransactResponse)
+    ListDelayed = Method[timers_pb2.ListDelayedRequest, timers_pb2.ListDelayedResponse]("/holdfast.v1.Delays/ListDelayed", timers_pb2.ListDelayedResponse)
+
+
+class Schedules:
+    SetSchedule = Method[timers_pb2.SetScheduleRequest, timers_pb2.ScheduleInfo]("/holdfast.v1.Schedules/SetSchedule", timers_pb2.ScheduleInfo)
+    GetSchedule = Method[timers_pb2.GetScheduleRequest, timers_pb2.ScheduleInfo]("/holdfast.v1.Schedules/GetSchedule", timers_pb2.ScheduleInfo)
+    ListSchedules = Method[timers_pb2.ListSchedulesRequest, timers_pb2.ListSchedulesResponse]("/holdfast.v1.Schedules/ListSchedules", timers_pb2.ListSchedulesResponse)
+    DeleteSchedule = Method[timers_pb2.DeleteScheduleRequest, timers_pb2.DeleteScheduleResponse]("/holdfast.v1.Schedules/DeleteSchedule", timers_pb2.DeleteScheduleResponse)
+    PauseSchedule = Method[timers_pb2.PauseScheduleRequest, timers_pb2.ScheduleInfo]("/holdfast.v1.Schedules/PauseSchedule", timers_pb2.ScheduleInfo)
+    RunSchedule = Method[timers_pb2.RunScheduleRequest, timers_pb2.RunScheduleResponse]("/holdfast.v1.Schedules/RunSchedule", timers_pb2.RunScheduleResponse)
+
+
+class Topics:
+    CreateTopic = Method[topics_pb2.CreateTopicRequest, topics_pb2.Topic]("/holdfast.v1.Topics/CreateTopic", topics_pb2.Topic)
+    GetTopic = Method[topics_pb2.GetTopicRequest, topics_pb2.Topic]("/holdfast.v1.Topics/GetTopic", topics_pb2.Topic)
+    ListTopics = Method[topics_pb2.ListTopicsRequest, topics_pb2.ListTopicsResponse]("/holdfast.v1.Topics/ListTopics", topics_pb2.ListTopicsResponse)
+    UpdateTopic = Method[topics_pb2.UpdateTopicRequest, topics_pb2.Topic]("/holdfast.v1.Topics/UpdateTopic", topics_pb2.Topic)
+    DeleteTopic = Method[topics_pb2.DeleteTopicRequest, topics_pb2.DeleteTopicResponse]("/holdfast.v1.Topics/DeleteTopic", topics_pb2.DeleteTopicResponse)
+    CompactTopic = Method[topics_pb2.CompactTopicRequest, topics_pb2.CompactTopicResponse]("/holdfast.v1.Topics/CompactTopic", topics_pb2.CompactTopicResponse)
+
+
+class Changes:
+    ListChanges = Method[changes_pb2.ListChangesRequest, changes_pb2.ListChangesResponse]("/holdfast.v1.Changes/ListChanges", changes_pb2.ListChangesResponse)
+
+
 class Cluster:
     GetStatus = Method[cluster_pb2.GetStatusRequest, cluster_pb2.ClusterStatus]("/holdfast.v1.Cluster/GetStatus", cluster_pb2.ClusterStatus)
     GetDigest = Method[cluster_pb2.GetDigestRequest, cluster_pb2.GetDigestResponse]("/holdfast.v1.Cluster/GetDigest", cluster_pb2.GetDigestResponse)
@@ -104,12 +148,6 @@ class Monitoring:
     ReportBackup = Method[monitoring_pb2.ReportBackupRequest, monitoring_pb2.ReportBackupResponse]("/holdfast.v1.Monitoring/ReportBackup", monitoring_pb2.ReportBackupResponse)
 
 
-class Quotas:
-    SetQuota = Method[quotas_pb2.SetQuotaRequest, quotas_pb2.SetQuotaResponse]("/holdfast.v1.Quotas/SetQuota", quotas_pb2.SetQuotaResponse)
-    RemoveQuota = Method[quotas_pb2.RemoveQuotaRequest, quotas_pb2.RemoveQuotaResponse]("/holdfast.v1.Quotas/RemoveQuota", quotas_pb2.RemoveQuotaResponse)
-    ListQuotas = Method[quotas_pb2.ListQuotasRequest, quotas_pb2.ListQuotasResponse]("/holdfast.v1.Quotas/ListQuotas", quotas_pb2.ListQuotasResponse)
-
-
 class Replays:
     StartReplay = Method[replays_pb2.StartReplayRequest, replays_pb2.StartReplayResponse]("/holdfast.v1.Replays/StartReplay", replays_pb2.StartReplayResponse)
     GetReplay = Method[replays_pb2.GetReplayRequest, replays_pb2.GetReplayResponse]("/holdfast.v1.Replays/GetReplay", replays_pb2.GetReplayResponse)
@@ -119,40 +157,7 @@ class Replays:
     CancelReplay = Method[replays_pb2.CancelReplayRequest, replays_pb2.CancelReplayResponse]("/holdfast.v1.Replays/CancelReplay", replays_pb2.CancelReplayResponse)
 
 
-class Routes:
-    SetRoute = Method[routes_pb2.SetRouteRequest, routes_pb2.SetRouteResponse]("/holdfast.v1.Routes/SetRoute", routes_pb2.SetRouteResponse)
-    SeekRoute = Method[routes_pb2.SeekRouteRequest, routes_pb2.SeekRouteResponse]("/holdfast.v1.Routes/SeekRoute", routes_pb2.SeekRouteResponse)
-    GetRoute = Method[routes_pb2.GetRouteRequest, routes_pb2.GetRouteResponse]("/holdfast.v1.Routes/GetRoute", routes_pb2.GetRouteResponse)
-    ListRoutes = Method[routes_pb2.ListRoutesRequest, routes_pb2.ListRoutesResponse]("/holdfast.v1.Routes/ListRoutes", routes_pb2.ListRoutesResponse)
-    DeleteRoute = Method[routes_pb2.DeleteRouteRequest, routes_pb2.DeleteRouteResponse]("/holdfast.v1.Routes/DeleteRoute", routes_pb2.DeleteRouteResponse)
-    ExplainRoutes = Method[routes_pb2.ExplainRoutesRequest, routes_pb2.ExplainRoutesResponse]("/holdfast.v1.Routes/ExplainRoutes", routes_pb2.ExplainRoutesResponse)
-    TestRoute = Method[routes_pb2.TestRouteRequest, routes_pb2.TestRouteResponse]("/holdfast.v1.Routes/TestRoute", routes_pb2.TestRouteResponse)
-
-
 class Schemas:
     SetSchema = Method[schemas_pb2.SetSchemaRequest, schemas_pb2.SchemaInfo]("/holdfast.v1.Schemas/SetSchema", schemas_pb2.SchemaInfo)
     GetSchema = Method[schemas_pb2.GetSchemaRequest, schemas_pb2.SchemaInfo]("/holdfast.v1.Schemas/GetSchema", schemas_pb2.SchemaInfo)
     DeleteSchema = Method[schemas_pb2.DeleteSchemaRequest, schemas_pb2.DeleteSchemaResponse]("/holdfast.v1.Schemas/DeleteSchema", schemas_pb2.DeleteSchemaResponse)
-
-
-class Delays:
-    Transact = Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse]("/holdfast.v1.Delays/Transact", bus_pb2.TransactResponse)
-    ListDelayed = Method[timers_pb2.ListDelayedRequest, timers_pb2.ListDelayedResponse]("/holdfast.v1.Delays/ListDelayed", timers_pb2.ListDelayedResponse)
-
-
-class Schedules:
-    SetSchedule = Method[timers_pb2.SetScheduleRequest, timers_pb2.ScheduleInfo]("/holdfast.v1.Schedules/SetSchedule", timers_pb2.ScheduleInfo)
-    GetSchedule = Method[timers_pb2.GetScheduleRequest, timers_pb2.ScheduleInfo]("/holdfast.v1.Schedules/GetSchedule", timers_pb2.ScheduleInfo)
-    ListSchedules = Method[timers_pb2.ListSchedulesRequest, timers_pb2.ListSchedulesResponse]("/holdfast.v1.Schedules/ListSchedules", timers_pb2.ListSchedulesResponse)
-    DeleteSchedule = Method[timers_pb2.DeleteScheduleRequest, timers_pb2.DeleteScheduleResponse]("/holdfast.v1.Schedules/DeleteSchedule", timers_pb2.DeleteScheduleResponse)
-    PauseSchedule = Method[timers_pb2.PauseScheduleRequest, timers_pb2.ScheduleInfo]("/holdfast.v1.Schedules/PauseSchedule", timers_pb2.ScheduleInfo)
-    RunSchedule = Method[timers_pb2.RunScheduleRequest, timers_pb2.RunScheduleResponse]("/holdfast.v1.Schedules/RunSchedule", timers_pb2.RunScheduleResponse)
-
-
-class Topics:
-    CreateTopic = Method[topics_pb2.CreateTopicRequest, topics_pb2.Topic]("/holdfast.v1.Topics/CreateTopic", topics_pb2.Topic)
-    GetTopic = Method[topics_pb2.GetTopicRequest, topics_pb2.Topic]("/holdfast.v1.Topics/GetTopic", topics_pb2.Topic)
-    ListTopics = Method[topics_pb2.ListTopicsRequest, topics_pb2.ListTopicsResponse]("/holdfast.v1.Topics/ListTopics", topics_pb2.ListTopicsResponse)
-    UpdateTopic = Method[topics_pb2.UpdateTopicRequest, topics_pb2.Topic]("/holdfast.v1.Topics/UpdateTopic", topics_pb2.Topic)
-    DeleteTopic = Method[topics_pb2.DeleteTopicRequest, topics_pb2.DeleteTopicResponse]("/holdfast.v1.Topics/DeleteTopic", topics_pb2.DeleteTopicResponse)
-    CompactTopic = Method[topics_pb2.CompactTopicRequest, topics_pb2.CompactTopicResponse]("/holdfast.v1.Topics/CompactTopic", topics_pb2.CompactTopicResponse)

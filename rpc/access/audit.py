@@ -18,7 +18,8 @@ from holdfast.cluster.commands import encode_audited, encode_entry, encode_op, e
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.audited import AUDIT_TOPIC
-from holdfast.common.feature_levels import AUDIT, DECISIONS
+from holdfast.common.feature_levels import AUDIT, DECISIONS, FORMER_VALUES
+from holdfast.common.key_conditions import EXPRESSION_FIELDS, may_spell_key
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.records import encode_batch
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
@@ -27,6 +28,7 @@ from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.storage import journal, topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Store, Writer
+from holdfast.text.passwords import hide_passwords
 from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
@@ -35,6 +37,8 @@ logger = logging.getLogger(__name__)
 #: a change of grants is refused, and any other change is audited without its details.
 _MAX_BYTES = 32 << 10
 _NOTE_S = 5.0
+#: A change waits at most this long for a new cluster without security to reach its feature level.
+_NEW_CLUSTER_S = 1.0
 #: This many log entries are searched for the last timestamp.
 _STAMP_SEARCH = 32
 #: The audit trail omits these fields, because they hold secrets or payload.
@@ -77,16 +81,18 @@ class Trail:
     Attributes:
         node_id: the broker that is asked.
         level: the cluster's feature level.
+        is_listed: the records go to the audit topic. Otherwise no reader of topics notices them.
     """
 
     store: Store
     clock: Clock
     node_id: str
     level: FeatureLevel
+    is_listed: bool = True
 
 
 class Auditor:
-    """Proposes each change with an audit record of its caller, or without one if auditing is off."""
+    """Proposes each change with an audit record of its caller, if the feature level allows one."""
 
     def __init__(self, bridge: EngineBridge, trail: Trail | None = None) -> None:
         self._bridge = bridge
@@ -106,18 +112,20 @@ class Auditor:
         trail = self._writable
         if trail is None:
             return encode_op(op, batches)
-        now_us = trail.clock.wall_us()
-        is_decision = event.is_decision and trail.level.present >= DECISIONS.level
-        return encode_audited(
-            op, _record(event, trail.node_id, now_us), now_us, batches, is_decision=is_decision
-        )
+        return _frame(trail, event, op, batches)
 
     async def submit(
         self, event: AuditEvent, op: log_pb2.Op, timeout: float, batches: Sequence[bytes] = ()
     ) -> Outcome:
         """Propose a change, and wait until it can be read here: see ``EngineBridge.submit``."""
-        if self._trail is not None:
-            await self._trail.level.wait(AUDIT.level)
+        trail = self._trail
+        if trail is not None and trail.is_listed:
+            await trail.level.wait(AUDIT.level)
+        elif trail is not None and trail.level.present < AUDIT.level:
+            # Without security, the change matters more than its record, so a missing broker must not stop it.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(_NEW_CLUSTER_S, timeout / 4)):
+                    await trail.level.wait(AUDIT.level)
         return await self._bridge.submit(self.encode(event, op, batches), timeout)
 
     @asynccontextmanager
@@ -142,35 +150,60 @@ class Auditor:
         trail = self._writable
         if trail is None:
             return
-        now_us = trail.clock.wall_us()
         try:
-            await self._bridge.submit(
-                encode_audited(None, _record(event, trail.node_id, now_us), now_us), _NOTE_S
-            )
+            await self._bridge.submit(_frame(trail, event, None), _NOTE_S)
         except HoldfastError as error:
             who = CALLER.get().identity
             text = "%s %s by %s is missing in %s: %s; keep this line as its record"
-            logger.warning(text, event.action, event.target, who, AUDIT_TOPIC, error)
+            logger.warning(
+                text,
+                event.action,
+                event.target,
+                who,
+                AUDIT_TOPIC if trail.is_listed else "the audit trail",
+                error,
+            )
 
     @property
     def _writable(self) -> Trail | None:
         """Return the trail, or None if there is none or the feature level is too low for it."""
         trail = self._trail
-        return trail if trail is not None and trail.level.present >= AUDIT.level else None
+        needed = AUDIT if trail is not None and trail.is_listed else FORMER_VALUES
+        return trail if trail is not None and trail.level.present >= needed.level else None
+
+
+def _frame(trail: Trail, event: AuditEvent, op: log_pb2.Op | None, batches: Sequence[bytes] = ()) -> bytes:
+    now_us, level = trail.clock.wall_us(), trail.level.present
+    if trail.is_listed:
+        record = _batch(event, trail.node_id, now_us)
+    else:
+        # A cluster without security refuses no change for the sake of its trail.
+        record = _record(replace(event, whole=False), trail.node_id, now_us)
+    return encode_audited(
+        op,
+        record,
+        now_us,
+        batches,
+        is_decision=event.is_decision and level >= DECISIONS.level,
+        address=(event.caller or CALLER.get()).address if level >= FORMER_VALUES.level else "",
+        is_unlisted=not trail.is_listed,
+    )
 
 
 def append_offline(w: Writer, event: AuditEvent, node_id: str, now_us: int) -> None:
-    """Append an audit record to the log of a stopped one-broker cluster, if it has an audit topic.
+    """Append an audit record to the log of a stopped one-broker cluster, if it keeps a trail.
 
-    The record enters the audit topic when the broker starts.
+    The record enters the trail when the broker starts.
     """
-    if topics.find(w, AUDIT_TOPIC) is None or applied_level(w) < AUDIT.level:
+    is_listed = topics.find(w, AUDIT_TOPIC) is not None
+    if applied_level(w) < (AUDIT if is_listed else FORMER_VALUES).level:
         return
     last = journal.read_meta(w).last_index
     term = journal.verified_term(w, last)
     assert term is not None
     stamp_us = max(now_us, _last_stamp_us(w, last))
-    entry = encode_entry(stamp_us, [encode_audited(None, _record(event, node_id, now_us), now_us)])
+    record = (_batch if is_listed else _record)(event, node_id, now_us)
+    entry = encode_entry(stamp_us, [encode_audited(None, record, now_us, is_unlisted=not is_listed)])
     journal.append(w, last + 1, term, journal.EntryKind.COMMAND, entry)
     journal.set_commit(w, last + 1)
 
@@ -183,6 +216,10 @@ def _last_stamp_us(r: Reader, last: int) -> int:
             if row is not None and row.kind == journal.EntryKind.COMMAND:
                 return entry_time_us(row.command)
     return 0
+
+
+def _batch(event: AuditEvent, node_id: str, now_us: int) -> bytes:
+    return encode_batch([_record(event, node_id, now_us)], [event.target.encode()], [now_us])
 
 
 def _record(event: AuditEvent, node_id: str, now_us: int) -> bytes:
@@ -206,11 +243,19 @@ def _record(event: AuditEvent, node_id: str, now_us: int) -> bytes:
                 "split the change into several"
             )
         value = json.dumps(fields | {"details": "left out: too long"}).encode()
-    return encode_batch([value], [event.target.encode()], [now_us])
+    return value
 
 
 def _plain(details: Message | Mapping[str, Any]) -> dict[str, Any]:
-    found = details
-    if isinstance(details, Message):
-        found = MessageToDict(details, preserving_proto_field_name=True)
-    return {key: value for key, value in found.items() if key not in _LEFT_OUT}  # type: ignore[union-attr]
+    found = (
+        MessageToDict(details, preserving_proto_field_name=True) if isinstance(details, Message) else details
+    )
+    kept = {key: value for key, value in found.items() if key not in _LEFT_OUT}
+    for key, value in kept.items():
+        if isinstance(value, dict):
+            kept[key] = _plain(value)
+        elif key == "url":
+            kept[key] = hide_passwords(value)
+        elif key in EXPRESSION_FIELDS and may_spell_key(value):
+            kept[key] = "left out: may spell a key"
+    return kept

@@ -11,6 +11,7 @@ from cryptography.x509.oid import NameOID
 from holdfast.common.identities import ANONYMOUS, fault_of
 from holdfast.common.tokens import parse as parse_token
 from holdfast.errors import UnauthenticatedError
+from holdfast.rpc.access.addresses import ADDRESS, located
 from holdfast.rpc.access.certified import CallerCertificates
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.node.caller import CALLER, NOBODY, Caller, Port
@@ -127,23 +128,26 @@ class Identifier:
             raise UnauthenticatedError(
                 f"{node_id[:80]!r} forwarded a call, but is not a broker of this cluster"
             )
+        address = metadata.get(ADDRESS, "")
         if _CALLER not in metadata:
-            return NOBODY
+            return located(NOBODY, address)
         known_by = metadata.get(_KNOWN_BY, "")
-        return Caller(
+        caller = Caller(
             unquote(metadata[_CALLER]),
             known_by if known_by in ("certificate", "token") else "",  # type: ignore[arg-type]
             _PORTS.get(metadata.get(_PORT, ""), Port.PLAIN),
         )
+        return located(caller, address)
 
 
 def passed_on(node_id: str) -> tuple[tuple[str, str], ...]:
     """Give the metadata with which a broker passes the present call on to another one."""
     caller = CALLER.get()
-    if caller is NOBODY:
-        return ((FORWARDED, node_id),)
+    origin = ((FORWARDED, node_id), *([(ADDRESS, caller.address)] if caller.address else []))
+    if caller == NOBODY:
+        return origin
     return (
-        (FORWARDED, node_id),
+        *origin,
         (_CALLER, quote(caller.identity)),
         (_KNOWN_BY, caller.known_by),
         (_PORT, caller.port.name.lower()),

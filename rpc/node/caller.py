@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Literal
 
@@ -29,6 +29,7 @@ class Caller:
         port: the kind of port at which the call first reached a broker.
         token: the id of the caller's token, or an empty string.
         expires_at_us: when the token expires, or 0 if it never does.
+        address: the host from which the call came, or an empty string if that is unknown.
     """
 
     identity: str = ANONYMOUS
@@ -36,6 +37,7 @@ class Caller:
     port: Port = Port.PLAIN
     token: str = ""
     expires_at_us: int = 0
+    address: str = field(default="", compare=False)
 
 
 #: The anonymous caller at the plain-text port.

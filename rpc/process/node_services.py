@@ -38,6 +38,7 @@ from holdfast.rpc.runtime.leader_jobs import Job, LeaderJobs
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service
 from holdfast.rpc.services.admin.access import AccessService
+from holdfast.rpc.services.admin.changes import ChangesService
 from holdfast.rpc.services.admin.cluster import ClusterService
 from holdfast.rpc.services.admin.cluster_changes import MembershipService
 from holdfast.rpc.services.admin.quotas import QuotaService
@@ -88,6 +89,7 @@ SERVICES: tuple[type[Service], ...] = (
     BackupService,
     AccessService,
     ErasureService,
+    ChangesService,
     QuotaService,
     SchemaService,
     ArchiveService,

@@ -130,10 +130,8 @@ class Node:
 
         self.policy = Policy(store, bridge, settings.auth, Refusals(clock, events))
         self.topics = TopicCache(store, bridge, lambda name: self.policy.may(Need(None, "topic", name)))
-        is_secure = bool(settings.tls.cert) or self.policy.required
-        self.auditor = Auditor(
-            bridge, Trail(store, clock, settings.node_id, self.level) if is_secure else None
-        )
+        self.is_secure = bool(settings.tls.cert) or self.policy.required
+        self.auditor = Auditor(bridge, Trail(store, clock, settings.node_id, self.level, self.is_secure))
 
         calls, size = limits.max_inflight_calls, limits.max_inflight_bytes
         self.admission = Admission(calls, size)
@@ -172,7 +170,7 @@ class Node:
         """Propose an operation if the feature level allows it, and wait until its effects are visible.
 
         Args:
-            event: what the audit topic records, or None if no caller asked for this operation.
+            event: what the audit trail records, or None if no caller asked for this operation.
 
         Raises:
             FailedPreconditionError: the cluster is below the feature level of the operation or of a field.

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 import grpc
 from google.protobuf import descriptor_pool, message_factory
 
+from holdfast.rpc.access.addresses import noting_address
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, Rule
@@ -27,6 +28,7 @@ class Call(NamedTuple):
     audited: bool
     leader: bool
     raw: bool
+    needs_address: bool
 
     @property
     def path(self) -> str:
@@ -41,6 +43,7 @@ def call(
     audit: Callable[[Any], AuditEvent] | None = None,
     leader: bool = False,
     raw: bool = False,
+    may_audit: bool = False,
 ) -> Callable[[Callable[..., _T]], Callable[..., _T]]:
     """Declare that a method of a ``Service`` serves a call.
 
@@ -53,6 +56,7 @@ def call(
         audit: gives the audit event of a request, which the method then takes as its last argument.
         leader: a follower passes the call on to the leader.
         raw: the method takes and returns bytes, takes the gRPC context, and reports its errors itself.
+        may_audit: the call has no ``audit``, but may cause an audit record, which needs the caller's host.
     """
     method = descriptor_pool.Default().FindMethodByName(f"holdfast.v1.{name.replace('/', '.')}")
     request = message_factory.GetMessageClass(method.input_type)
@@ -62,7 +66,9 @@ def call(
         served = function
         if audit is not None:
             served = wraps(function)(lambda self, asked, other: function(self, asked, other, audit(asked)))
-        vars(served)["call"] = Call(method, request, rule, audit is not None, leader, raw)
+        vars(served)["call"] = Call(
+            method, request, rule, audit is not None, leader, raw, may_audit or audit is not None
+        )
         return served
 
     return declare
@@ -85,7 +91,8 @@ class Service:
     def handlers(self) -> Iterator[tuple[Call, grpc.RpcMethodHandler[bytes, bytes]]]:
         """Yield each call with the handler that a server registers for it."""
         for name, declared in self.calls().items():
-            yield declared, self._handler(declared, getattr(self, name))
+            handler, tls = self._handler(declared, getattr(self, name)), self._node.settings.tls
+            yield declared, noting_address(handler, tls) if declared.needs_address else handler
 
     def _handler(self, declared: Call, serve: Any) -> grpc.RpcMethodHandler[bytes, bytes]:
         if declared.method.client_streaming:

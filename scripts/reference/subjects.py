@@ -72,7 +72,7 @@ SUBJECTS = (
     Subject(
         "cluster",
         "The cluster and its health",
-        "cluster cluster_health monitoring",
+        "cluster cluster_health monitoring changes",
         "Client.status Client.statuses Client.digest ClusterInfo MemberInfo PartitionDigest",
     ),
     Subject("archive", "The archive", "archive"),

@@ -12,10 +12,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from holdfast import Activity, ActivitySample, GroupSummary, Summary, TokenInfo, TopicSummary
+from holdfast.client.model.changes import from_change
 from holdfast.operations import disks, findings
 from holdfast.text.shell import command
+from holdfast.v1 import changes_pb2
 from holdfast.web.pages import flow_map, values
-from holdfast.web.pages.cluster import _parse
 from holdfast.web.pages.forms import Fields
 from holdfast.web.pages.plots import plots_of
 
@@ -124,8 +125,8 @@ def test_the_disk_plot_is_as_full_as_the_quota():
 
 def test_audit_details_are_words():
     entry = {"details": {"topics": ["a", "b"], "retry": {"attempts": 3}, "force": True}}
-    shown = _parse(SimpleNamespace(value=json.dumps(entry)))
-    assert shown["details"] == "topics: a, b; retry: (attempts: 3); force: true"
+    shown = from_change(changes_pb2.Change(record=json.dumps(entry).encode())).in_words()
+    assert shown == ["topics: a, b", "retry: (attempts: 3)", "force: true"]
 
 
 def test_dead_letters_that_flow_back_leave_the_picture_in_order():

@@ -25,7 +25,7 @@ from holdfast.client.model.error_text import with_traceback
 from holdfast.errors import UnavailableError
 from holdfast.testing import TestBus
 from holdfast.web.app import create_app
-from holdfast.web.pages import searching, wording
+from holdfast.web.pages import searching
 from holdfast.web.pages.forms import Fields
 from holdfast.web.settings import Settings
 
@@ -438,9 +438,13 @@ async def test_timers_are_searched_paged_paused_and_run(shop):
     assert len(shop.test.records("large")) == 1
 
 
-def test_the_details_of_an_audit_record_are_written_as_words():
-    details = {"place": {"topic": "t"}, "topics": ["a", "b"], "force": True}
-    assert wording.facts(details) == "place: (topic: t), topics: (a, b), force: true"
+async def test_the_audit_trail_shows_former_values_and_undo_commands(shop):
+    await shop.bus.change_topic("orders", retention_ms=3_600_000)
+    await shop.bus.set_route("r", "orders", to="large", where="json.a == '<b>'")
+    shown = words(await get(shop, "/cluster/audit", name="orders"))
+    assert "retention: none -> 1h holdfast topic update orders --retention none" in shown
+    assert "route:r" not in shown
+    assert "&lt;b&gt;" in await get(shop, "/cluster/audit")
 
 
 async def test_dead_letters_are_grouped_and_each_action_covers_only_its_own(shop):

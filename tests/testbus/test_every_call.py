@@ -157,6 +157,7 @@ async def access_and_quotas(test, bus):
     await bus.set_quota("ada", requests_per_second=5)
     assert len(await bus.quotas()) == 1
     await bus.remove_quota("ada")
+    assert (await bus.changes("ada"))[0].action == "remove quota"
     await bus.create_topic("typed")
     assert await bus.set_schema("typed", list[int]) == await bus.schema("typed")
     assert (await bus.check_schema("typed")).ok

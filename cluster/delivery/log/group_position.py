@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.log.cuts import Reached, applied_history, check_offsets
+from holdfast.cluster.delivery.log.cuts import Reached, check_offsets
 from holdfast.cluster.delivery.log.group_rows import no_topic, start_of
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import invalid, out_of_range
-from holdfast.cluster.group_definition import Definition
-from holdfast.cluster.state.group_positions import reading_rules
+from holdfast.cluster.state.group_positions import position_in, topics_of
 from holdfast.cluster.state.group_view import definition_of, unknown_group
 from holdfast.common.group_position import GroupPosition, check_topics, list_topics, offsets_in
 from holdfast.errors import InvalidArgumentError
@@ -35,16 +34,6 @@ class Resolved(NamedTuple):
     warnings: list[str]
 
 
-def topics_of(reader: Reader, group: str, definition: Definition | None) -> list[TopicRow]:
-    """Return the existing topics that a definition reads, or in which a group has offsets, by id."""
-    placed = {each.topic_id for each in groups.offsets(reader, group)}
-    if definition is not None and definition.patterns:
-        return [each for each in topics.scan(reader) if each.id in placed or definition.reads(each.name)]
-    named = (topics.find(reader, name) for name in (definition.topics if definition else ()))
-    ids = placed | {topic.id for topic in named if topic is not None}
-    return [topic for topic_id in sorted(ids) if (topic := topics.read(reader, topic_id)) is not None]
-
-
 def position_of(reader: Reader, group: str) -> GroupPosition:
     """Return a group's position. Where the group has not begun, that is its start.
 
@@ -56,18 +45,7 @@ def position_of(reader: Reader, group: str) -> GroupPosition:
         raise unknown_group(group)
     # The outline fetches nothing from the archive. It can only move a start time back, which is safe.
     reader = archive.outline(reader)
-    explicit, late = reading_rules(row.definition)
-    floors = {(each.topic_id, each.partition): each.offset for each in groups.offsets(reader, group)}
-    found = {}
-    for topic in topics_of(reader, group, definition_of(row)):
-        offsets = []
-        for _, number, state in partitions.scan_states(reader, topic.id):
-            floor = floors.get((topic.id, number))
-            if floor is None and explicit is not None:
-                floor = start_of(reader, explicit, topic, number, late=late)
-            offsets.append(max(floor or 0, state.start_offset))
-        found[topic.name] = (topic.id, tuple(offsets))
-    return GroupPosition(applied_history(reader).hex(), found)
+    return position_in(reader, group, topics_of(reader, group, definition_of(row)), start_of)
 
 
 def resolve(

@@ -25,6 +25,7 @@ from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
 from holdfast.client.model.archive import ArchiveGap, ArchiveReport, ArchiveStatus, DamagedObject
 from holdfast.client.model.backlog import BacklogLimit
 from holdfast.client.model.bookmark import Bookmark
+from holdfast.client.model.changes import Change
 from holdfast.client.model.cluster_health import ClusterHealth
 from holdfast.client.model.compaction import CompactionProgress
 from holdfast.client.model.cut import Cut
@@ -218,6 +219,22 @@ class BlockingCalls:
                 timeout=timeout,
             )
         )
+
+    def changes(
+        self, name: str | None = None, *, limit: int | None = 100, timeout: Duration | None = None
+    ) -> list[Change]:
+        """List the changes in the audit trail, newest first, with their former values and undo commands.
+
+        Args:
+            name: list only the changes of the topic, group, route or schedule with this name. A prefix
+                chooses one kind, as in ``"group:billing"``.
+            limit: the maximum number of changes, or None for all.
+            timeout: for each page of the list.
+
+        Raises:
+            PermissionDeniedError: the caller may not consume ``holdfast.audit``.
+        """
+        return self._inner.run(self._client.changes(name, limit=limit, timeout=timeout))
 
     def check_access(
         self,

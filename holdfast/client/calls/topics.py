@@ -13,11 +13,12 @@ from google.protobuf.field_mask_pb2 import FieldMask
 from typing_extensions import deprecated
 
 from holdfast.client.calls.base import Calls
-from holdfast.client.calls.topic_requests import to_cluster_info, to_digests, to_topic_info
+from holdfast.client.calls.topic_requests import to_cluster_info, to_digests
 from holdfast.client.model.backlog import BacklogLimit, to_limits
 from holdfast.client.model.compaction import CompactionProgress
 from holdfast.client.model.inputs import to_whole
 from holdfast.client.model.times import Duration, Milliseconds, seconds_of, to_ms, to_seconds
+from holdfast.client.model.topics import to_topic_info
 from holdfast.client.model.types import ClusterInfo, PartitionDigest, TopicInfo
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.endpoint import Endpoint

@@ -266,7 +266,7 @@ class Transaction:
         """Cancel the delayed record with this name. If there is none, the transaction still commits.
 
         Args:
-            audit: let a secure cluster record the cancellation in its audit trail.
+            audit: record the cancellation in the audit trail.
 
         Raises:
             HoldfastError: the errors of ``publish``.

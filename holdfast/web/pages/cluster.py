@@ -3,24 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from typing import Any
 
 from fastapi import APIRouter, Request, Response
 
-from holdfast import Client, Record
-from holdfast.errors import UnknownTopicError
+from holdfast.common.audit_records import AUDIT_TOPIC
 from holdfast.operations.archive import of_archive
 from holdfast.operations.sites import site_lines
 from holdfast.web.pages.forms import Form
-from holdfast.web.pages.reading import read_newest
 from holdfast.web.pages.rendering import attempt, page
 from holdfast.web.pages.rights import is_administrator, may
 from holdfast.web.visitors import Bus, CurrentVisitor
 
 router = APIRouter(prefix="/cluster")
 
-_AUDIT_TOPIC = "holdfast.audit"
 _MAX_ROWS = 200
 
 
@@ -57,35 +52,9 @@ async def access(request: Request, visitor: CurrentVisitor, form: Form) -> Respo
 
 
 @router.get("/audit")
-async def audit(request: Request, bus: Bus) -> Response:
-    """Show the latest changes, and who made them."""
-    allowed = await may(bus, "consume", f"topic:{_AUDIT_TOPIC}")
-    entries = await _latest_entries(bus) if allowed else None
-    return page(request, "audit.html", entries=entries, topic=_AUDIT_TOPIC)
-
-
-async def _latest_entries(bus: Client) -> list[tuple[Record, dict[str, Any]]]:
-    try:
-        topic = await bus.topic(_AUDIT_TOPIC)
-    except UnknownTopicError:
-        return []
-    return [(record, _parse(record)) for record in (await read_newest(bus, topic, 100)).records]
-
-
-def _parse(record: Record) -> dict[str, Any]:
-    """Return an entry's fields. Before a cluster was secured, anybody could publish anything to the topic."""
-    try:
-        entry = json.loads(record.value)
-        return entry | {"details": _in_words(entry.get("details", ""))} if isinstance(entry, dict) else {}
-    except (ValueError, RecursionError):
-        return {}
-
-
-def _in_words(value: object, *, nested: bool = False) -> str:
-    """Write an entry's details as "name: value; name: value"."""
-    if isinstance(value, dict):
-        text = "; ".join(f"{name}: {_in_words(each, nested=True)}" for name, each in value.items())
-        return f"({text})" if nested else text
-    if isinstance(value, list):
-        return ", ".join(_in_words(each, nested=True) for each in value) or "none"
-    return value if isinstance(value, str) else json.dumps(value)
+async def audit(request: Request, bus: Bus, form: Form) -> Response:
+    """Show the latest changes, who made them, and the commands that undo them."""
+    allowed = await may(bus, "consume", f"topic:{AUDIT_TOPIC}")
+    name = form.text("name")
+    changes = await bus.changes(name, limit=_MAX_ROWS) if allowed else None
+    return page(request, "audit.html", changes=changes, topic=AUDIT_TOPIC, name=name, size=_MAX_ROWS)

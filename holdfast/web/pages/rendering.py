@@ -44,7 +44,6 @@ _templates.filters |= {
     "counted": counted,
     "duration": duration,
     "relative": wording.relative,
-    "facts": wording.facts,
     "due": wording.due,
     "timestamp": wording.timestamp,
     "size": human_bytes,

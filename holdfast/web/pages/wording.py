@@ -31,16 +31,3 @@ def link(*path: object, **query: object) -> str:
     given = {name.rstrip("_"): value for name, value in query.items() if value is not None and value != ""}
     address = "/" + "/".join(quote(str(part), safe="") for part in path)
     return f"{address}?{urlencode(given)}" if given else address
-
-
-def facts(value: object) -> str:
-    """Return a decoded JSON value as a list of names and values, with nested values in parentheses."""
-
-    def nested(inner: object) -> str:
-        return f"({facts(inner)})" if isinstance(inner, dict | list) else facts(inner)
-
-    if isinstance(value, dict):
-        return ", ".join(f"{name}: {nested(inner)}" for name, inner in value.items())
-    if isinstance(value, list):
-        return ", ".join(map(nested, value))
-    return str(value).lower() if isinstance(value, bool) else str(value)

@@ -46,8 +46,8 @@ class ErasureService(Service):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        # An erasure is audited even if auditing is off, because its owner must be able to prove that it
-        # happened.
+        # An erasure goes to the audit topic on every cluster, because its owner must be able to prove that
+        # it happened.
         self._auditor = Auditor(node.bridge, Trail(node.store, node.clock, node.settings.node_id, node.level))
 
     @call("Erasures/Erase", _needs, audit=_event, leader=True)

@@ -15,6 +15,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.delivery.log.retention_losses import AtRisk, at_risk, losses
 from holdfast.cluster.results import Role
+from holdfast.cluster.state.change_retention import plan_change_expiry
 from holdfast.cluster.state.retention import plan_expiry, plan_mark_expiry, plan_trims
 from holdfast.cluster.state.sweep import plan_sweep
 from holdfast.common.feature_levels import MISSED
@@ -41,7 +42,7 @@ _PACE = Pace(1, maximum_s=0.05)
 
 
 class Retention(Job):
-    """Removes old records, idle producers, expired idempotency keys and the rows of deleted topics."""
+    """Removes old records and changes, idle producers, expired idempotency keys and deleted topics' rows."""
 
     name = "retention"
     periodic = True
@@ -75,7 +76,13 @@ class Retention(Job):
             if not trimmed:
                 break
             proposed += trimmed
-        return proposed + await self._expire_producers() + await self._expire_marks() + await self._sweep()
+        proposed += await self._expire_producers() + await self._expire_marks()
+        return proposed + await self._sweep() + await self._expire_changes()
+
+    async def _expire_changes(self) -> int:
+        with self._store.read() as reader:
+            op = plan_change_expiry(reader, self._times().wall_us, is_secure=self.node.is_secure)
+        return await self._repeat(op)
 
     async def _expire_producers(self) -> int:
         """Look at a share of the producers, and go on for as long as the steps find many idle ones."""
@@ -147,6 +154,10 @@ class Retention(Job):
     async def _sweep(self) -> int:
         """Delete what groups keep of topics that are gone."""
         op, self._swept = await asyncio.to_thread(self._plan_sweep)
+        return await self._repeat(op)
+
+    async def _repeat(self, op: log_pb2.Op | None) -> int:
+        """Propose an operation for as long as it leaves work, and return how often."""
         proposed = 0
         while op is not None and proposed < _MAX_STEPS and self._bridge.progress.role is Role.LEADER:
             result = await self._propose(op)

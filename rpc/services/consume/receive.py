@@ -64,7 +64,7 @@ class ReceiveService(Service):
         finally:
             self._calls[method] -= 1
 
-    @call("EventBus/Receive", Free.SERVICE, leader=True)
+    @call("EventBus/Receive", Free.SERVICE, leader=True, may_audit=True)
     async def receive(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
         """Settle the outcomes that the call carries, then lease records, waiting up to ``wait_ms`` for some.
 

@@ -23,6 +23,7 @@ from holdfast.errors import (
     OverloadedError,
     UnavailableError,
 )
+from holdfast.rpc.access.addresses import note_address
 from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.access.identify import FORWARDED
 from holdfast.rpc.access.rules import Free
@@ -95,6 +96,7 @@ class SubscribeService(Service):
         start = _parse_start(first)
         if self._node.groups.closed:
             raise UnavailableError("the broker is stopping; use another one")
+        note_address(context, self._node.settings.tls)
         egress = self._egress.stream(context.peer())
         if self._bridge.progress.role is Role.LEADER:
             answers = self._lead(start, requests, egress)

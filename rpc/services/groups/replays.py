@@ -36,13 +36,22 @@ _PAGE = 50
 _MIN_RATE, _MAX_RATE = 0.001, 10_000_000
 
 
+def _start_event(request: pb.StartReplayRequest) -> AuditEvent:
+    details = pb.StartReplayRequest()
+    details.CopyFrom(request)
+    if details.definition.where:
+        # Such a condition often selects the records of one person, and no undo needs it.
+        details.definition.where = "left out"
+    return AuditEvent("start replay", f"replay:{request.name}", details)
+
+
 class NamedReplayService(Service):
     """Serves all calls of ``holdfast.v1.Replays``."""
 
     @call(
         "Replays/StartReplay",
         lambda request: (Need("manage", "group", request.definition.group),),
-        audit=lambda request: AuditEvent("start replay", f"replay:{request.name}", request),
+        audit=_start_event,
         leader=True,
     )
     async def start(

@@ -13,13 +13,14 @@ from functools import partial
 from holdfast.cluster import group_definition
 from holdfast.cluster.delivery.events import RecordsReturned
 from holdfast.cluster.delivery.log.cuts import Reached
-from holdfast.cluster.delivery.log.group_position import Resolved, position_of, resolve, topics_of
+from holdfast.cluster.delivery.log.group_position import Resolved, position_of, resolve
 from holdfast.cluster.delivery.log.group_rows import check_start_cut
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.names import HIDDEN_PREFIX, MAX_NAME, check_name, is_hidden
 from holdfast.cluster.state.group_ops import check_dead_letter_topic
+from holdfast.cluster.state.group_positions import topics_of
 from holdfast.cluster.state.group_view import (
     definition_of,
     dropped_topics,
@@ -268,11 +269,13 @@ class GroupsService(Service):
             for number, offset in offsets.items():
                 flow = log_pb2.FlowStart(topic_id=topic.id, partition=number, offset=offset)
                 pending[topic.name, number] = flow
+        audited: AuditEvent | None = event
         while pending:
             op = log_pb2.Op()
             op.seek_group.group = request.name
             op.seek_group.flows.extend(pending.values())
-            result, _ = await self._node.submit(op, left(), event)
+            result, _ = await self._node.submit(op, left(), audited)
+            audited = None  # Only the first step is audited, because it alone sees the former position.
             for done in result.group.partitions:
                 pending.pop((done.topic, done.partition), None)
             for again in result.group.redeliveries:

@@ -90,7 +90,7 @@ class TransactService(Service):
             del raw  # `abort` explains why the request is freed first.
             await abort(context, error)
 
-    @call("Delays/Transact", Free.SERVICE, raw=True)
+    @call("Delays/Transact", Free.SERVICE, raw=True, may_audit=True)
     async def transact_with_delays(self, raw: bytes, context: Context) -> bytes:
         """Serve ``transact`` under a name that older brokers refuse, because they would ignore its delays."""
         answer = self.transact(raw, context)
@@ -171,8 +171,10 @@ class TransactService(Service):
         try:
             response = await self._run(request, asyncio.get_running_loop().time() + timeout)
             for each in (each for each in request.delays if each.cancel and each.audit):
+                # The name is often the record's key, which a cluster without security has never kept.
+                details = {"name": each.name} if self._node.is_secure else {}
                 await self._node.auditor.note(
-                    AuditEvent("cancel delayed record", f"topic:{each.topic}", {"name": each.name})
+                    AuditEvent("cancel delayed record", f"topic:{each.topic}", details)
                 )
             return response
         except HoldfastError as error:

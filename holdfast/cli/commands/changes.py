@@ -1,0 +1,65 @@
+"""Defines ``holdfast changes``, which lists the audit trail."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from holdfast.cli.framework.command import Session, command
+from holdfast.cli.output.printing import attributes, shown_time
+from holdfast.cli.output.results import Note, Result
+from holdfast.common.feature_levels import FORMER_VALUES
+
+if TYPE_CHECKING:
+    from holdfast import Change
+
+_EMPTY = (
+    "; a cluster without security keeps 90 days of changes, "
+    f"from feature level {FORMER_VALUES.level} on (holdfast cluster status)"
+)
+
+
+@command()
+def changes(
+    session: Session,
+    name: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[NAME]",
+            help="A topic, group, route or schedule, such as billing or group:billing. Default: all.",
+        ),
+    ] = None,
+    limit: Annotated[
+        int, typer.Option("--limit", "-n", min=1, max=1_000_000, metavar="N", help="The number of changes.")
+    ] = 50,
+) -> Result:
+    """List who changed what, newest first, with the commands that undo it.
+
+    To undo several changes of one object, begin with the newest.
+    """
+    found = session.call(lambda bus: bus.changes(name, limit=limit + 1, timeout=session.timeout))
+    shown = found[:limit]
+    return Result(
+        {"changes": [_as_dict(change) for change in shown]},
+        map(_lines, shown) if shown else Note(f"no changes{f' of {name}' if name else ''}{_EMPTY}"),
+        notes=["there are older changes; a higher --limit shows them"] if found[limit:] else [],
+    )
+
+
+def _lines(change: Change) -> Iterator[str]:
+    # An action such as "allow" or "erase" does not say what kind of object it names.
+    kind = change.kind if change.name and change.kind not in change.action.split() else ""
+    what = " ".join(filter(None, (change.action, kind and f"({kind})", change.name)))
+    yield f"{shown_time(change.time)}  {what}  by {change.who or 'unknown'}"
+    yield from (f"  {line}" for line in change.in_words())
+    yield from (f"  undo: {each}" for each in change.undo)
+    if change.note:
+        yield f"  {change.note}"
+
+
+def _as_dict(change: Change) -> dict[str, Any]:
+    positions = attributes(change, "former_position position")
+    facts = attributes(change, "time who address action kind name before after details undo note offset")
+    return facts | {name: at and str(at) for name, at in positions.items()}

@@ -1,0 +1,100 @@
+"""Defines a change of the audit trail, and converts it from its wire form."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+from holdfast.client.model.changed_values import values_of
+from holdfast.client.model.times import from_us
+from holdfast.client.model.undo import undo_of
+from holdfast.common.audit_records import fields_of
+from holdfast.common.group_position import GroupPosition
+from holdfast.common.identities import ANONYMOUS
+from holdfast.v1 import changes_pb2
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """Describes one change in the audit trail.
+
+    Attributes:
+        who: the caller's identity, or its address if it has shown neither a certificate nor a token.
+        address: the host from which the call came, or empty if the trail lacks it.
+        action: such as "update topic" or "seek group".
+        kind, name: the changed object, such as "topic" and "orders".
+        before, after: the values that differ, as commands and files spell them. A created object has only
+            ``after``, and a deleted one only ``before``. Both are empty if the trail has no values.
+        former_position, position: where a route was before and after the change. A group has the first for
+            a seek, a deletion or a change of its filter, and the second for a seek.
+        details: what the caller asked for.
+        undo: the shell commands that undo the change, to be run in this order. Undo later changes first.
+        note: why there is no undo, or what the undo does not bring back.
+        offset: the offset of the change's record in ``holdfast.audit``, if it is there.
+    """
+
+    time: datetime
+    who: str
+    address: str
+    action: str
+    kind: str
+    name: str
+    before: Mapping[str, Any] = field(hash=False)
+    after: Mapping[str, Any] = field(hash=False)
+    former_position: GroupPosition | None
+    position: GroupPosition | None
+    details: Mapping[str, Any] = field(hash=False)
+    undo: tuple[str, ...]
+    note: str
+    offset: int | None
+
+    def in_words(self) -> list[str]:
+        """Return a line for each changed value, such as ``retention: 7d -> 1h``, or else for each detail."""
+        sides = [side for side in (self.before, self.after) if side] or [self.details]
+        names = dict.fromkeys(name for side in sides for name in side)
+        was = "was " if self.before and not self.after else ""
+        return [f"{name}: {was}" + " -> ".join(_in_words(side.get(name)) for side in sides) for name in names]
+
+
+def from_change(message: changes_pb2.Change) -> Change:
+    """Convert a change from its wire form."""
+    fields = fields_of(message.record)
+    identity, action = str(fields.get("identity", "")), str(fields.get("action", "unknown"))
+    kind, _, name = str(fields.get("target", "")).partition(":")
+    details = fields.get("details", {})
+    details = details if isinstance(details, dict) else {"details": details}
+    before, after = values_of(message, kind, action)
+    undo = undo_of(message, action, name, details)
+    former, position = (
+        GroupPosition.parse(state.position) if state.position else None
+        for state in (message.before, message.after)
+    )
+    return Change(
+        time=from_us(message.time_us),
+        who=message.address if identity == ANONYMOUS and message.address else identity,
+        address=message.address,
+        action=action,
+        kind=kind,
+        name=name,
+        before=before,
+        after=after,
+        former_position=former,
+        position=position,
+        details=details,
+        undo=undo.commands,
+        note=undo.note,
+        offset=message.offset if message.HasField("offset") else None,
+    )
+
+
+def _in_words(value: object, depth: int = 0) -> str:
+    if depth > 8:
+        return "…"
+    if isinstance(value, dict):
+        return "(" + "; ".join(f"{name}: {_in_words(each, depth + 1)}" for name, each in value.items()) + ")"
+    if isinstance(value, list):
+        return ", ".join(_in_words(each, depth + 1) for each in value) or "none"
+    return "none" if value is None else value if isinstance(value, str) else json.dumps(value)

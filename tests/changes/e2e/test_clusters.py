@@ -1,0 +1,106 @@
+"""The list of changes on real brokers: callers' addresses, securing a cluster, a full disk, an upgrade."""
+
+import asyncio
+import json
+import os
+
+import grpc
+import pytest
+
+import holdfast
+from holdfast.chaos import released
+from holdfast.chaos.processes import LocalCluster
+from holdfast.cluster.levels import LATEST
+from holdfast.errors import PermissionDeniedError
+from tests.support.brokers import leader_first, single, three
+from tests.support.secure_clients import secured, secured_follower
+from tests.support.upgrading import restart, wait_level
+
+pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("chooses the security itself")]
+
+
+async def test_every_broker_lists_the_changes_with_the_callers_address(tmp_path):
+    async with three(tmp_path) as (brokers, clients):
+        follower = brokers[(await leader_first(clients))[-1]]
+        async with holdfast.connect(follower.client_address, discover=False) as bus:
+            for topic in ("a", "b"):
+                await bus.create_topic(topic)
+            await bus.set_route("r", "a", to="b")
+            await bus.receive("g", wait=0, definition=holdfast.GroupDefinition(topics="a"))
+            await bus.publish("a", b"1")
+            async with bus.join("h", holdfast.GroupDefinition(topics="a")) as member:
+                await anext(aiter(member))
+                found = await bus.changes(limit=4)
+        assert [(it.action, it.who) for it in found] == [
+            ("define group", "127.0.0.1"),
+            ("define group", "127.0.0.1"),
+            ("set route", "127.0.0.1"),
+            ("create topic", "127.0.0.1"),
+        ]
+        for broker in brokers:
+            async with holdfast.connect(broker.client_address, discover=False) as bus:
+                assert await bus.changes(limit=4) == found
+
+
+async def test_a_forwarded_change_keeps_its_identity_and_address(tmp_path):
+    async with secured_follower(tmp_path) as cluster:
+        await cluster.topics("a", "b")
+        await cluster.admin.set_route("r", "a", to="b")
+        [change] = await cluster.admin.changes("r")
+        assert (change.who, change.address) == ("admin", "127.0.0.1")
+
+
+async def test_a_secured_cluster_keeps_its_earlier_changes_and_the_topics_format(tmp_path):
+    async with single(tmp_path / "data") as (broker, _), holdfast.connect(broker.client_address) as bus:
+        await bus.change_topic("t", retention_ms=60_000)
+    async with secured(tmp_path) as cluster:
+        await cluster.admin.change_topic("t", retention_ms=1_000)
+        found = await cluster.admin.changes("t")
+        assert [(it.who, it.before.get("retention")) for it in found] == [
+            ("admin", "1m"),
+            ("127.0.0.1", "none"),
+            ("127.0.0.1", None),
+        ]
+        [record] = await cluster.trail()
+        assert list(record) == ["time", "identity", "known_by", "action", "target", "broker", "details"]
+        with pytest.raises(PermissionDeniedError, match=r"consume holdfast\.audit"):
+            await (await cluster.as_("keeper", "manage topic:t")).changes("t")
+
+
+async def test_a_full_disk_refuses_no_change_for_the_sake_of_its_record(tmp_path):
+    async with (
+        single(tmp_path, quota_bytes=64 << 20) as (broker, raw),
+        holdfast.connect(broker.client_address) as bus,
+    ):
+        await bus.create_group("g", holdfast.GroupDefinition(topics="t"))
+        with pytest.raises(grpc.aio.AioRpcError, match="RESOURCE_EXHAUSTED"):  # noqa: PT012
+            for _ in range(200):
+                await raw.publish(os.urandom(900_000))
+        await bus.seek_group("g", "t", "latest")
+        await bus.delete_group("g")
+        await bus.change_topic("t", retention_ms=10**9)
+        await bus.delete_topic("t")
+        actions = [it.action for it in await bus.changes(limit=4)]
+        assert actions == ["delete topic", "update topic", "delete group", "seek group"]
+
+
+@pytest.mark.timeout(180)
+async def test_the_trail_of_release_0_8_stays_as_it_is(tmp_path):
+    cluster = LocalCluster(tmp_path, size=1)
+    cluster.brokers["n1"].release = released.source(released.EIGHTH_LEVEL)
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus:
+            await bus.create_topic("t")
+            assert await bus.changes() == []
+            await bus.erase("t", [b"nobody"])
+            [erase] = await bus.changes("t")
+            await asyncio.to_thread(restart, cluster, "n1", None)
+            await asyncio.to_thread(wait_level, cluster, LATEST)
+            await bus.change_topic("t", retention_ms=60_000)
+            update, old = await bus.changes("t")
+            assert (old, update.undo) == (erase, ("holdfast topic update t --retention none",))
+            assert {it.name: it.retention_ms for it in await bus.topics()} == {
+                "holdfast.audit": 0,
+                "t": 60_000,
+            }
+            assert [json.loads(it.value)["action"] async for it in bus.replay("holdfast.audit")] == ["erase"]
