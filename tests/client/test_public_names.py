@@ -24,6 +24,7 @@ PUBLIC = [
     "Batch",
     "BatchAck",
     "Breaker",
+    "Change",
     "Client",
     "ClientHealth",
     "ClientOptions",
@@ -52,6 +53,7 @@ PUBLIC = [
     "Activity",
     "ActivitySample",
     "Election",
+    "GroupPosition",
     "GroupSummary",
     "StuckRecord",
     "Summary",
@@ -159,6 +161,7 @@ def test_the_client_has_exactly_the_public_methods() -> None:
         "join",
         "grants",
         "group",
+        "group_position",
         "include",
         "groups",
         "health",
@@ -245,6 +248,7 @@ def test_the_client_has_exactly_the_public_methods() -> None:
         "transfer_leadership",
         "update_topic",
         "change_topic",
+        "changes",
         "upgrade_cluster",
     }
     assert methods - {"start", "drain"} <= {
