@@ -17,6 +17,7 @@ import xxhash
 from msgspec.structs import replace
 
 from holdfast.cluster.names import MAX_NAME, check_name
+from holdfast.common.time_window import TimeBasis
 from holdfast.conditions import Condition
 from holdfast.errors import GroupConflictError, InvalidArgumentError
 from holdfast.settings.group_rules import unacked_limits
@@ -76,6 +77,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     dead_letter_topic: str = ""
     start_latest: bool = False
     start_us: int | None = None  # With None, the group does not start at a time.
+    start_basis: TimeBasis = "record"
     start_cut: tuple[bytes, int] | None = None  # A cut is a history id and a log index.
     max_unacked: int = DEFAULT_UNACKED
     max_retrying: int = _default("max_retrying")
@@ -97,6 +99,13 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
         """
         return self.max_unacked if self.max_unacked < DEFAULT_UNACKED else MAX_UNACKED_FAR
 
+    @property
+    def start_time(self) -> bus_pb2.Position:
+        """Return the start of a group that starts at a time."""
+        if self.start_basis == "append":
+            return bus_pb2.Position(append_time_us=self.start_us)
+        return bus_pb2.Position(time_us=self.start_us)
+
     def reads(self, topic: str) -> bool:
         """Tell whether the group reads the topic of this name."""
         return topic in self.topics or (fits_any(topic, self.patterns) and not fits_any(topic, self.exclude))
@@ -114,7 +123,10 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
         return set(other.topics) <= set(self.topics) and set(other.patterns) <= set(self.patterns)
 
 
-_SETTINGS = {each.field.removesuffix(".patterns"): each for each in GROUP_SETTINGS.values()}
+# On the wire, the time basis is a part of the start.
+_SETTINGS = {
+    it.field.removesuffix(".patterns"): it for it in GROUP_SETTINGS.values() if it.name != "time_basis"
+}
 _NUMBERS = {field: each for field, each in _SETTINGS.items() if each.bounds}
 _FIRST_NUMBERS = [field for field, each in _NUMBERS.items() if not each.feature]
 #: The bounds of each number. Do not reorder them: every broker must return the same first error.
@@ -234,7 +246,7 @@ def to_message(definition: Definition) -> bus_pb2.GroupDefinition:
         if value and field in RATES:
             write_field(message, f"{field}_seconds", getattr(definition, f"{field}_seconds"))
     if definition.start_us is not None:
-        message.start.time_us = definition.start_us
+        message.start.CopyFrom(definition.start_time)
     elif definition.start_cut is not None:
         message.start.cut.history, message.start.cut.index = definition.start_cut
     elif definition.start_latest:
@@ -306,9 +318,8 @@ def starting_at(definition: Definition, start: bus_pb2.Position | None) -> Defin
         InvalidArgumentError: the start is an offset, or lies before 1970.
     """
     position = bus_pb2.GroupDefinition(start=start)
-    return replace(
-        definition, **{"start_latest": False, "start_us": None, "start_cut": None, **_start(position)}
-    )
+    earliest = replace(definition, start_latest=False, start_us=None, start_basis="record", start_cut=None)
+    return replace(earliest, **_start(position))
 
 
 def backoff_ms(definition: Definition, identity: bytes, attempts: int) -> int:
@@ -441,10 +452,10 @@ def _start(message: bus_pb2.GroupDefinition) -> dict[str, Any]:
         return {}
     if kind == "latest":
         return {"start_latest": True}
-    if kind == "time_us":
-        if message.start.time_us < 0:
+    if kind in ("time_us", "append_time_us"):
+        if (time_us := getattr(message.start, kind)) < 0:
             raise _invalid("start", "lies before 1970")
-        return {"start_us": message.start.time_us}
+        return {"start_us": time_us, "start_basis": "record" if kind == "time_us" else "append"}
     if kind == "cut":
         return {"start_cut": (message.start.cut.history, message.start.cut.index)}
     raise _invalid(
@@ -499,7 +510,7 @@ def _attribute(field: str) -> str:
 
 def _value(definition: Definition, field: str) -> object:
     if field == "start":
-        return definition.start_latest, definition.start_us, definition.start_cut
+        return definition.start_latest, definition.start_us, definition.start_basis, definition.start_cut
     if field in RATES:
         return getattr(definition, field), getattr(definition, f"{field}_seconds")
     return getattr(definition, _attribute(field))
@@ -512,7 +523,7 @@ def _filter_shown(definition: Definition) -> str:
 def _shown(definition: Definition, field: str) -> str:
     if field == "start":
         if definition.start_us is not None:
-            return str(definition.start_us)
+            return str(definition.start_us) + " by append time" * (definition.start_basis == "append")
         if definition.start_cut is not None:
             return f"cut:{definition.start_cut[0].hex()}:{definition.start_cut[1]}"
         return "latest" if definition.start_latest else "earliest"

@@ -27,7 +27,7 @@ from holdfast.conditions.budget import Evaluator
 from holdfast.conditions.deletions import is_deletion, judge_deletion
 from holdfast.errors import FailedPreconditionError, RecordTooLargeError, RedriveLoopError, UnknownTopicError
 from holdfast.records import BatchLimits
-from holdfast.storage import groups, topics
+from holdfast.storage import groups, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import log_pb2
@@ -251,7 +251,12 @@ def _check_group_reads(
     definition, topic, copy = group.definition, planned.target, planned.record
     if not definition.reads(topic.name):
         raise _unread(f"group {name!r} does not read topic {topic.name!r} any more")
-    starts_behind = definition.start_latest or (definition.start_us or copy.timestamp_us) > copy.timestamp_us
+    copy_us = copy.timestamp_us
+    if definition.start_basis == "append":
+        # The copy has no append time yet, but will not get an earlier one than the partition's last record.
+        state = partitions.read_state(reader, topic.id, planned.partition)
+        copy_us = 0 if state is None else state.last_append_us
+    starts_behind = definition.start_latest or (definition.start_us or copy_us) > copy_us
     if starts_behind and groups.committed(reader, name, topic.id, planned.partition) is None:
         raise _unread(f"group {name!r} has not begun to read {topic.name!r}, and may start behind the copy")
     if group.condition is None:

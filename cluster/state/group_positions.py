@@ -84,7 +84,9 @@ def indexed_start(
         return state.start_offset
     if definition.start_us is None:
         return state.next_offset
-    found = partitions.offset_at_time(reader, topic.id, partition, definition.start_us, "record")
+    found = partitions.offset_at_time(
+        reader, topic.id, partition, definition.start_us, definition.start_basis
+    )
     return min(max(found, state.start_offset), state.next_offset)
 
 

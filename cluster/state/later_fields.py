@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.operations import OPERATIONS
 from holdfast.common.feature_levels import (
+    APPEND_TIMES,
     ARCHIVE,
     BLAME,
     CUTS,
@@ -75,6 +76,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.AppendOp.schema_revision": SCHEMAS,
     "holdfast.v1.DelayItem.schema_revision": SCHEMAS,
     "holdfast.v1.Position.cut": CUTS,
+    "holdfast.v1.Position.append_time_us": APPEND_TIMES,
     "holdfast.v1.SettleOp.by_operator": OPERATOR_ACTIONS,
     "holdfast.v1.RetryItem.traceback": TRACEBACKS,
     "holdfast.v1.SettleOp.erased_at": ERASE,

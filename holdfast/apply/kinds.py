@@ -124,7 +124,7 @@ class _Routes(Kind):
         return listed and not excluded
 
     def _describe(self, route: RouteInfo) -> Table:
-        return self.describe(route, topics=route.topics + route.patterns, start="latest")
+        return self.describe(route, topics=route.topics + route.patterns, start="latest", time_basis="record")
 
 
 class _Schedules(Kind):
@@ -201,6 +201,7 @@ ROUTES = _Routes(
     _key("new_key", units.Unit(), zero="the key stays"),
     GROUP_SETTINGS["dead_letter"]._replace(loss=losses.FAILED),
     _key("start", units.Start(), "latest"),
+    GROUP_SETTINGS["time_basis"],
 )
 GRANTS = Grants(*(_key(action, units.Names("PATTERN"), ()) for action in get_args(Action)))
 #: The sections, in the order in which they usually depend on each other.

@@ -119,6 +119,7 @@ NARROWING = Feature(8, "checking several suspects at once needs")
 POSTPONING = Feature(8, "telling a postponed record from a failed one needs")
 GROUP_RATES = Feature(8, "a rate limit for a whole group needs")
 
+APPEND_TIMES = Feature(9, "seeks and starts by append time need", "time_basis")
 ANY_LETTER_LIMIT = Feature(9, "a dead-letter topic with a small size limit needs")
 #: Every cluster keeps the audit trail, with the callers' addresses and the former values.
 FORMER_VALUES = Feature(9, "former values in the audit trail need")

@@ -10,6 +10,8 @@ from holdfast.v1 import bus_pb2
 
 TimeBasis = Literal["record", "append"]
 
+#: An event time and an append time that differ by at most this many microseconds count as the same moment.
+TOLERANCE_US = 60_000_000
 _UNBOUNDED = 1 << 63
 
 
@@ -58,6 +60,15 @@ def time_window(asked: Bounded) -> TimeWindow | None:
 def event_window(asked: Bounded) -> TimeWindow | None:
     """Return the test that single records need. By append time, a batch is in or out as a whole."""
     return time_window(asked) if asked.time_basis == bus_pb2.TIME_BASIS_RECORD else None
+
+
+def late_in_words(late: int) -> str:
+    """Say that a seek by event time skips records that came after that time. The number is an upper bound."""
+    records = "1 record that was" if late == 1 else f"up to {late:,} records that were"
+    return (
+        f"the seek by event time skips {records} appended more than a minute after that time; "
+        'to include late events, seek with --time-basis append (in Python, time_basis="append")'
+    )
 
 
 def missed_in_words(missed: int) -> str:

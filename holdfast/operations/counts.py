@@ -20,7 +20,7 @@ from holdfast.errors import (
     UnknownRouteError,
     UnknownTopicError,
 )
-from holdfast.operations.seek_preview import Position, TimeBasis, first_offset, preview_seek
+from holdfast.operations.seek_preview import Position, Preview, TimeBasis, first_offset, preview_seek
 from holdfast.text.sizes import counted, human_bytes
 
 #: An exact count gives way to an upper bound after this time. Any count ends after twice this time.
@@ -176,7 +176,10 @@ async def of_new_group(bus: Client, definition: GroupDefinition) -> str:
     """Count the old records that a new group would get. The text is empty if there are none."""
     topics = [topic for topic in await bus.topics() if definition.reads(topic.name)]
     start: Any = definition.start or "earliest"
-    count = records_in(*topics) if start == "earliest" else await _records_from(bus, topics, start)
+    if start == "earliest":
+        count = records_in(*topics)
+    else:
+        count = (await _preview_from(bus, topics, start, (), definition.time_basis or "record")).again
     return f"gives the group {'up to ' * bool(definition.where)}{counted(count, 'old record')}" * bool(count)
 
 
@@ -245,11 +248,16 @@ async def of_replay(
     """Count the settled records that a named replay would repeat at most. Topics may be patterns."""
     lags = await bus.lag(group, linearizable=True)
     chosen = [lag for lag in lags if any(fnmatchcase(lag.topic, each) for each in topics or ["*"])]
-    moves = (await preview_seek(bus, chosen, start, samples=False, time_basis=basis)).moves
+    moves = (await preview_seek(bus, chosen, start, samples=False, time_basis=basis, counts_late=False)).moves
     ends = [lag.end for lag in chosen]
     # Event times have no order, so a record before such an end may lie at any offset.
     if end is not None and not (isinstance(end, datetime) and basis == "record"):
-        ends = [it.to for it in (await preview_seek(bus, chosen, end, samples=False, time_basis=basis)).moves]
+        ends = [
+            it.to
+            for it in (
+                await preview_seek(bus, chosen, end, samples=False, time_basis=basis, counts_late=False)
+            ).moves
+        ]
     count = sum(min(move.again, max(last - move.to, 0)) for move, last in zip(moves, ends, strict=True))
     return f"repeats {'up to ' * bool(count)}{counted(count, 'settled record')}"
 
@@ -269,13 +277,17 @@ def _unsettled(lags: Sequence[PartitionLag]) -> str:
 # -- routes ---------------------------------------------------------------------------
 
 
-async def of_route_seek(bus: Client, name: str, to: Position, partitions: Sequence[int]) -> str:
+async def of_route_seek(
+    bus: Client, name: str, to: Position, partitions: Sequence[int], basis: TimeBasis = "record"
+) -> str:
     """Count the records that a route would have to read after a seek, and those that it has now."""
     route = await bus.route(name)
     sources = [topic for topic in await bus.topics() if route.reads(topic.name)]
-    after = counted(await _records_from(bus, sources, to, partitions), "record")
+    preview = await _preview_from(bus, sources, to, partitions, basis)
+    after = counted(preview.again, "record")
     where = " in these partitions" if partitions else ""
-    return f"gives the route up to {after} to read{where}; in all, it now has {route.lag:,}"
+    phrase = f"gives the route up to {after} to read{where}; in all, it now has {route.lag:,}"
+    return "; ".join(filter(None, (phrase, preview.late_warning)))
 
 
 async def of_route_filter(bus: Client, name: str, where: str) -> str:
@@ -292,14 +304,14 @@ async def of_route_deletion(bus: Client, name: str) -> str:
     return f"skips {counted((await bus.route(name)).lag, 'record')} that the route has not read"
 
 
-async def _records_from(
-    bus: Client, topics: Sequence[TopicInfo], start: Position, partitions: Sequence[int] = ()
-) -> int:
-    """Count the offsets from a position on, as the repeats of a reader that has reached the end."""
+async def _preview_from(
+    bus: Client, topics: Sequence[TopicInfo], start: Position, partitions: Sequence[int], basis: TimeBasis
+) -> Preview:
+    """Preview the seek of a reader that has reached the end, whose repeats are the offsets from there on."""
     at_end = [
         PartitionLag("", topic.name, part.partition, 0, 0.0, None, part.end_offset, part.end_offset, 0, 0)
         for topic in topics
         for part in topic.partition_info
         if not partitions or part.partition in partitions
     ]
-    return (await preview_seek(bus, at_end, start, samples=False)).again
+    return await preview_seek(bus, at_end, start, samples=False, time_basis=basis)

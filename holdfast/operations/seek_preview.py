@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Literal
 
 from holdfast import Batch, Client, Cut, GroupPosition, PartitionLag, Record
 from holdfast.common.group_position import check_topics, offsets_in
-from holdfast.common.time_window import missed_in_words
+from holdfast.common.time_window import TOLERANCE_US, late_in_words, missed_in_words
 from holdfast.errors import HoldfastError, InvalidArgumentError, StorageError
 from holdfast.text.sizes import counted
 
@@ -49,6 +49,7 @@ class Preview:
 
     Attributes:
         parked: how many of the skipped records are parked.
+        late: at most how many records before the new position came over a minute after its event time.
     """
 
     to: Position
@@ -56,6 +57,12 @@ class Preview:
     samples: list[Record]
     warning: str
     parked: int = 0
+    late: int = 0
+
+    @property
+    def late_warning(self) -> str:
+        """Return the warning of a seek by event time that skips late events, or an empty text."""
+        return late_in_words(self.late) if self.late else ""
 
     @property
     def again(self) -> int:
@@ -98,11 +105,13 @@ async def preview_seek(
     *,
     samples: bool = True,
     time_basis: TimeBasis = "record",
+    counts_late: bool = True,
 ) -> Preview:
     """Return the effect of moving a group in the chosen partitions. Nothing is changed.
 
     Args:
         samples: also read the first records that would come again.
+        counts_late: also count the late events that a seek by event time skips.
 
     Raises:
         InvalidArgumentError: a partition does not have the offset, or the position is another group's.
@@ -153,7 +162,26 @@ async def preview_seek(
     warning = missed_in_words(sum(missed)) if any(missed) else ""
     if isinstance(to, GroupPosition) and present is not None and to.history != present.history:
         warning = "the position is from another history, so the seek works only if a standby has continued it"
-    return Preview(to, moves, records, warning, await _skipped_parked(bus, moves))
+    late = 0
+    if counts_late and isinstance(to, datetime) and time_basis == "record":
+        late = sum(await asyncio.gather(*(_count_late(bus, move, to, turn) for move in moves)))
+    return Preview(to, moves, records, warning, await _skipped_parked(bus, moves), late)
+
+
+async def _count_late(bus: Client, move: Move, time: datetime, turn: asyncio.Semaphore) -> int:
+    """Count the offsets before the new position that were appended later than the tolerance after a time."""
+    tolerance = timedelta(microseconds=TOLERANCE_US + 1)
+    if time.replace(tzinfo=None) > datetime.max - tolerance:
+        return 0
+    async with turn:
+        batches = bus.replay_batches(
+            move.lag.topic,
+            start=time + tolerance,
+            partitions=[move.lag.partition],
+            time_basis="append",
+            on_missed=lambda _: None,
+        )
+        return max(move.to - await first_offset(batches, move.to), 0)
 
 
 async def _skipped_parked(bus: Client, moves: Sequence[Move]) -> int:

@@ -122,6 +122,13 @@ _SETTINGS = (
         loss=losses.EARLIER,
     ),
     Setting(
+        "time_basis",
+        units.Choice(record=0, append=1),
+        "Whether a time as the start is an event time (record) or an append time (append).",
+        default="record",
+        wire="start.append_time_us",
+    ),
+    Setting(
         "max_unacked",
         units.Count(),
         f"The maximum number of unacknowledged records per partition. Values above {MAX_UNACKED} need "

@@ -201,20 +201,22 @@ class InvalidRecord(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., index: _Optional[int] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class Position(_message.Message):
-    __slots__ = ("offset", "time_us", "earliest", "latest", "offsets", "cut")
+    __slots__ = ("offset", "time_us", "earliest", "latest", "offsets", "cut", "append_time_us")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
     EARLIEST_FIELD_NUMBER: _ClassVar[int]
     LATEST_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
     CUT_FIELD_NUMBER: _ClassVar[int]
+    APPEND_TIME_US_FIELD_NUMBER: _ClassVar[int]
     offset: int
     time_us: int
     earliest: bool
     latest: bool
     offsets: PartitionOffsets
     cut: Cut
-    def __init__(self, offset: _Optional[int] = ..., time_us: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., offsets: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., cut: _Optional[_Union[Cut, _Mapping]] = ...) -> None: ...
+    append_time_us: int
+    def __init__(self, offset: _Optional[int] = ..., time_us: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., offsets: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., cut: _Optional[_Union[Cut, _Mapping]] = ..., append_time_us: _Optional[int] = ...) -> None: ...
 
 class Cut(_message.Message):
     __slots__ = ("history", "index")

@@ -106,12 +106,14 @@ class SeekRouteRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., to: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., request_id: _Optional[int] = ...) -> None: ...
 
 class SeekRouteResponse(_message.Message):
-    __slots__ = ("route", "missed")
+    __slots__ = ("route", "missed", "warnings")
     ROUTE_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     route: Route
     missed: int
-    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., missed: _Optional[int] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., missed: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GetRouteRequest(_message.Message):
     __slots__ = ("name",)

@@ -35,7 +35,7 @@ class Operator:
     def __init__(self, client, bus, history, workers, rng):
         self._client, self._bus, self._history, self._workers, self._rng = client, bus, history, workers, rng
         self._mix = history.mix
-        self.old_start = self.old_start_time = self.old_end = None
+        self.old_start = self.old_start_time = self.old_end = self.old_end_time = None
         self.has_replay = False
 
     async def act(self, name):
@@ -120,6 +120,8 @@ class Operator:
         self._note("seek_group")
         if self._mix.has("seek_group=back"):
             await self._client.seek_group(GROUP, None, self.old_end)
+        elif self._mix.has("seek_group=append_time"):
+            await self._client.seek_group(GROUP, None, self.old_end_time, time_basis="append")
         elif self._mix.has("seek_group=undone"):
             position = await self._client.group_position(GROUP)
             await self._client.seek_group(GROUP, None, "latest")

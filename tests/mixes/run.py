@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import fields
+from datetime import timedelta
 
 import holdfast
 from holdfast import GroupDefinition
@@ -74,7 +75,7 @@ class _Scenes:
         items.append(Item(len(items), kind, topic, key, tenant, self._bus.clock.time(), is_wanted, is_old))
         return items[-1]
 
-    async def _publish(self, items):
+    async def _publish(self, items, timestamp=None):
         async with self._client.transaction() as transaction:
             for item in items:
                 value = {
@@ -84,7 +85,9 @@ class _Scenes:
                     "size": "large" if item.kind == "undecodable" else 1,
                     "level": {"filtered": 0, "filter_error": "high"}.get(item.kind, 1),
                 }
-                transaction.publish(item.topic, value, item.key or None, headers={"tenant": item.tenant})
+                transaction.publish(
+                    item.topic, value, item.key or None, headers={"tenant": item.tenant}, timestamp=timestamp
+                )
         for item, ack in zip(items, transaction.result.acks, strict=True):
             item.partition, item.offset = ack.partition, ack.offset
 
@@ -138,10 +141,13 @@ class _Scenes:
         for topic in (*topics_of(mix), RESULTS, *["t.x"] * mix.has("exclude")):
             bus.create_topic(topic, _PARTITIONS)
         if mix.has("start"):
-            await self._publish([self._item("early", b"1", is_old=True)])
+            # Only the append time tells that a record with a wrong clock is early.
+            has_wrong_clock = mix.has("time_basis") and not mix.has("replay.start=time")
+            timestamp = bus.clock.now() + timedelta(days=1) if has_wrong_clock else None
+            await self._publish([self._item("early", b"1", is_old=True)], timestamp)
         await bus.advance(QUICK)
         operator.old_start, operator.old_start_time = await client.cut(), bus.clock.now()
-        options = options_of(mix, operator.old_start)
+        options = options_of(mix, operator.old_start, operator.old_start_time)
         if mix.has("create_dead_letter", "max_lease", "max_retrying"):
             bus.create_topic(DEAD, 1)
             shared = {it.name: options[it.name] for it in fields(GroupDefinition) if it.name in options}
@@ -164,6 +170,7 @@ class _Scenes:
         await self._wait_until_handled()
         await self._bus.advance(2 * SWEEP)
         self._operator.old_end = await self._client.cut()
+        self._operator.old_end_time = self._bus.clock.now()
 
     async def _brake(self, name):
         """Lower a limit while records wait, revert it, and expect the former speed at once."""

@@ -45,12 +45,12 @@ def topics_of(mix):
     return ["t.a", "t.b"] if mix.has("topics", "patterns") else ["t.a"]
 
 
-def options_of(mix, cut):
+def options_of(mix, cut, time):
     """Return the drawn options that need no worker, as ``subscriber`` and ``GroupDefinition`` take them."""
     options = {name: mix.get(name) for name in OPTIONS if mix.has(name)}
     supplied = {
         "exclude": ["t.x"],
-        "start": cut if mix.has("start=cut") else "latest",
+        "start": {"cut": cut, "time": time}.get(mix.get("start"), "latest"),
         "prefetch": 120 if mix.has("prefetch=120") else mix.get("concurrency", 1) * mix.get("batch", 1),
         "payload": Job,
         "decode": lambda value: int(json.loads(value)["size"]),

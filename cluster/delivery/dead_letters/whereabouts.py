@@ -236,7 +236,8 @@ def _is_before_start(definition: Definition, created_us: int, record: StoredReco
         return False
     if definition.start_us is None:
         return definition.start_latest
-    return record.record.timestamp_us < definition.start_us
+    by_append = definition.start_basis == "append"
+    return (record.append_time_us if by_append else record.record.timestamp_us) < definition.start_us
 
 
 def lacks_letters(reader: Reader, dead: TopicRow | None, record: StoredRecord, created_us: int) -> bool:

@@ -153,7 +153,7 @@ def start_of(reader: Reader, definition: Definition, topic: TopicRow, partition:
     if state is None:
         return indexed_start(reader, definition, topic, partition, late=late)
     ref = PartitionRef(topic.name, topic.id, partition)
-    return Window(bus_pb2.Position(time_us=definition.start_us)).position(reader, ref, state)
+    return Window(definition.start_time).position(reader, ref, state)
 
 
 def missed_at_start(
@@ -163,7 +163,7 @@ def missed_at_start(
     state = None if definition.start_us is None else partitions.read_state(reader, topic.id, partition)
     if state is None:
         return 0
-    window = Window(bus_pb2.Position(time_us=definition.start_us), now_us=now_us)
+    window = Window(definition.start_time, now_us=now_us)
     window.first(archive.outline(reader), PartitionRef(topic.name, topic.id, partition), state)
     return window.missed
 

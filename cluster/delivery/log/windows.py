@@ -13,7 +13,14 @@ from holdfast.cluster.delivery.log.cuts import check_cut
 from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.state.catalog import range_error
-from holdfast.common.time_window import Bounded, TimeBasis, TimeWindow, time_window
+from holdfast.common.time_window import (
+    TOLERANCE_US,
+    Bounded,
+    TimeBasis,
+    TimeWindow,
+    late_in_words,
+    time_window,
+)
 from holdfast.errors import HoldfastError, InvalidArgumentError, OffsetOutOfRangeError
 from holdfast.records import decode_batch
 from holdfast.storage import archive, partitions, rewrites, topics
@@ -28,6 +35,7 @@ class Window:
     Args:
         start: without a kind, the earliest record.
         now_us: the present time, if the caller reads ``missed``.
+        counts_late: the caller reads ``warnings``, which cost another search in each partition.
 
     Attributes:
         times: the test on time. None means that offsets alone decide.
@@ -40,11 +48,15 @@ class Window:
         times: TimeWindow | None = None,
         *,
         now_us: int = 0,
+        counts_late: bool = False,
     ) -> None:
         self.times = times
         self._start, self._end = start, bus_pb2.Position() if end is None else end
         self._basis: TimeBasis = "record" if times is None else times.basis
-        self._now_us = now_us
+        if start.HasField("append_time_us"):
+            self._start, self._basis = bus_pb2.Position(time_us=start.append_time_us), "append"
+        self._now_us, self._counts_late = now_us, counts_late
+        self._late: dict[PartitionRef, int] = {}
         self._missed: dict[PartitionRef | str, int] = {}
         self._positions: Lookups[PartitionRef, int] = Lookups()
 
@@ -58,6 +70,9 @@ class Window:
         start, end, times = asked.start, asked.end, time_window(asked)
         if asked.time_basis not in (bus_pb2.TIME_BASIS_RECORD, bus_pb2.TIME_BASIS_APPEND):
             raise invalid("time_basis", f"unknown time basis {asked.time_basis}")
+        for field, at in (("start", start), ("end", end)):
+            if at.HasField("append_time_us"):
+                raise invalid(field, "a replay takes an append time as time_us, with TIME_BASIS_APPEND")
         if end.HasField("cut") and end.cut.index < start.cut.index:
             raise invalid("end", "the cut of the end lies before the cut of the start")
         if times is not None and times.from_us > times.to_us:
@@ -72,6 +87,12 @@ class Window:
         This covers the partitions that were resolved so far. Every caller must report a number above 0.
         """
         return sum(self._missed.values())
+
+    @property
+    def warnings(self) -> list[str]:
+        """Return a warning if the positions that were resolved so far lie behind late events."""
+        late = sum(self._late.values())
+        return [late_in_words(late)] if late else []
 
     def first(self, reader: Reader, ref: PartitionRef, state: PartitionState) -> int:
         """Return the offset at which to begin reading. For a time, this is the start of a batch.
@@ -98,7 +119,9 @@ class Window:
         """Return the offset of the window's first record. Unlike ``first``, this may decode a batch."""
         offset = self.first(reader, ref, state)
         if self._start.HasField("time_us") and self._basis == "record":
-            return _first_record_at(reader, ref, offset, self._start.time_us)
+            offset = _first_record_at(reader, ref, offset, self._start.time_us)
+            if self._counts_late:
+                self._late[ref] = _count_late(reader, ref, offset, self._start.time_us)
         return offset
 
     def positions(
@@ -184,18 +207,43 @@ class Window:
         """Tell whether retention has removed a record from the start time on."""
         time_us, by_append = self._start.time_us, self._basis == "append"
         if (trimmed := state.trimmed_times) is not None:
-            return (trimmed.append_us if by_append else trimmed.event_us) >= time_us
+            return (
+                trimmed.append_us if by_append else _credible(trimmed.event_us, trimmed.append_us)
+            ) >= time_us
         # Below feature level 5 a trim stores no times, so they are estimated from what is left.
         first = partitions.index_at(reader, ref.topic_id, ref.partition, state.start_offset)
         if first is None:
-            return (state.last_append_us if by_append else state.max_timestamp_us) >= time_us
-        if not by_append and first.running_max_timestamp_us > first.max_timestamp_us:
-            return first.running_max_timestamp_us >= time_us
+            last_us = state.last_append_us
+            return (last_us if by_append else _credible(state.max_timestamp_us, last_us)) >= time_us
+        removed_us = first.running_max_timestamp_us
+        if not by_append and first.max_timestamp_us < removed_us == _credible(
+            removed_us, first.append_time_us
+        ):
+            return removed_us >= time_us
         topic = topics.read(reader, ref.topic_id)
         kept_us = 0 if topic is None or topic.retention_bytes else topic.retention_ms * 1_000
         if kept_us and time_us > self._now_us - kept_us:
             return False
         return (first.append_time_us if by_append else first.min_timestamp_us) > time_us
+
+
+def _credible(event_us: int, append_us: int) -> int:
+    """Return an event time, or the append time if the event time lies so far ahead that it must be wrong."""
+    return append_us if event_us > append_us + TOLERANCE_US else event_us
+
+
+def _count_late(reader: Reader, ref: PartitionRef, offset: int, time_us: int) -> int:
+    """Count the offsets before ``offset`` that were appended later than the tolerance after a time."""
+    search: tuple[int, int, int, TimeBasis] = (
+        ref.topic_id,
+        ref.partition,
+        time_us + TOLERANCE_US + 1,
+        "append",
+    )
+    # The outline gives a lower bound without reading the archive, and that bound is enough for most seeks.
+    if partitions.offset_at_time(archive.outline(reader), *search) >= offset:
+        return 0
+    return max(offset - partitions.offset_at_time(reader, *search), 0)
 
 
 def _first_record_at(reader: Reader, ref: PartitionRef, offset: int, time_us: int) -> int:

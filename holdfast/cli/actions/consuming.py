@@ -39,6 +39,7 @@ class ConsumeRequest:
     topics: tuple[str, ...]
     group: str
     start: datetime | holdfast.Cut | Literal["earliest", "latest"]
+    time_basis: Literal["record", "append"]
     limit: int | None
     idle: float | None
     name: str
@@ -83,6 +84,7 @@ async def print_group(bus: holdfast.Client, request: ConsumeRequest) -> None:
             list(request.topics),
             request.group,
             initial=request.start,
+            time_basis=request.time_basis,
             name=request.name or None,
             on_event=outages.on_event,
         ) as subscription:
@@ -122,7 +124,7 @@ def _definition(request: ConsumeRequest, existing: GroupDefinition | None) -> Gr
     """Return the definition that the member asks for. It holds only the options that the user gave."""
     member, fields = request.member, dict[str, Any]()
     if existing is None:
-        fields |= {"topics": request.topics, "start": request.start}
+        fields |= {"topics": request.topics, "start": request.start, "time_basis": request.time_basis}
     elif existing.semantics == "exactly_once":
         raise FailedPreconditionError(
             f"records of group {request.group!r} are settled by transactions, which this command does not "

@@ -9,7 +9,7 @@ import holdfast
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result, Table
 from holdfast.errors import FailedPreconditionError, HoldfastError, InvalidArgumentError
-from holdfast.operations.seek_preview import Position, Preview, preview_seek
+from holdfast.operations.seek_preview import Position, Preview, TimeBasis, preview_seek
 
 
 async def seek_topics(
@@ -19,6 +19,7 @@ async def seek_topics(
     to: Position,
     partitions: Sequence[int],
     timeout: float,
+    time_basis: TimeBasis = "record",
 ) -> holdfast.GroupInfo:
     """Move a group in each topic, and return the group. After a failure, say where it was moved.
 
@@ -28,7 +29,7 @@ async def seek_topics(
     if not topics:
         try:
             # One call moves the group in all topics, so that the audit trail has one change with one undo.
-            return await bus.seek_group(group, None, to, timeout=timeout)
+            return await bus.seek_group(group, None, to, time_basis=time_basis, timeout=timeout)
         except InvalidArgumentError as error:
             # Early releases need a call for each topic, and know neither cuts nor positions.
             if error.metadata.get("field") != "topic" or isinstance(
@@ -42,7 +43,9 @@ async def seek_topics(
             await bus.topic(topic, timeout=timeout)
     for done, topic in enumerate(topics):
         try:
-            moved = await bus.seek_group(group, topic, to, partitions=partitions, timeout=timeout)
+            moved = await bus.seek_group(
+                group, topic, to, partitions=partitions, time_basis=time_basis, timeout=timeout
+            )
         except (HoldfastError, asyncio.CancelledError):
             if done:
                 left = ", ".join(topics[done:])
@@ -58,6 +61,7 @@ async def preview_topics(
     to: Position,
     partitions: Sequence[int],
     timeout: float,
+    time_basis: TimeBasis = "record",
 ) -> Preview:
     """Work out what ``seek_topics`` would do in each partition.
 
@@ -72,7 +76,7 @@ async def preview_topics(
             what = "every given partition of " if known else ""
             raise FailedPreconditionError(f"group {group!r} does not read {what}{topic!r}")
         chosen += [known[number] for number in sorted(set(partitions) or known)]
-    return await preview_seek(bus, chosen, to, samples=False)
+    return await preview_seek(bus, chosen, to, samples=False, time_basis=time_basis)
 
 
 def preview_result(group: str, preview: Preview) -> Result:
@@ -81,8 +85,8 @@ def preview_result(group: str, preview: Preview) -> Result:
     rows = [
         (it.lag.topic, it.lag.partition, it.lag.floor, it.to, it.again, it.skipped) for it in preview.moves
     ]
-    if preview.warning:
-        note(f"warning: {preview.warning}")
+    for warning in filter(None, (preview.warning, preview.late_warning)):
+        note(f"warning: {warning}")
     moves = [dict(zip(names, row, strict=True)) for row in rows]
     return Result(
         {"group": group, "dry_run": True, "partitions": moves, "skipped_parked": preview.parked},

@@ -8,7 +8,7 @@ import typer
 
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm, counting
-from holdfast.cli.framework.options import Attempts, StopAfter, Yes
+from holdfast.cli.framework.options import Attempts, StopAfter, TimeBasis, Yes
 from holdfast.cli.framework.times import parse_position, parse_seconds
 
 
@@ -31,6 +31,7 @@ def consume(
             "or a time.",
         ),
     ] = "earliest",
+    time_basis: TimeBasis = "record",
     limit: StopAfter = None,
     idle: Annotated[
         float | None,
@@ -89,6 +90,7 @@ def consume(
         topics=tuple(topics),
         group=group,
         start=initial,
+        time_basis=time_basis,
         limit=limit,
         idle=idle,
         name=name,

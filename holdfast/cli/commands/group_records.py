@@ -8,7 +8,7 @@ import typer
 
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm, counting
-from holdfast.cli.framework.options import Group, GroupTopics, Limit, Yes, record_place
+from holdfast.cli.framework.options import Group, GroupTopics, Limit, TimeBasis, Yes, record_place
 from holdfast.cli.framework.times import parse_group_position
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result, wants_json
@@ -45,6 +45,7 @@ def seek(
         list[int] | None,
         typer.Option("--partition", min=0, metavar="N", help="Use only this partition. May be repeated."),
     ] = None,
+    time_basis: TimeBasis = "record",
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only show how many records would be redelivered or skipped.")
     ] = False,
@@ -70,12 +71,13 @@ def seek(
     from holdfast.cli.output.groups import group_result
     from holdfast.operations.former_position import before_seek
 
-    chosen = (name, named, at, partitions or (), session.timeout)
+    chosen = (name, named, at, partitions or (), session.timeout, time_basis)
     if dry_run:
         return preview_result(name, session.call(lambda bus: preview_topics(bus, *chosen)))
 
     async def count(bus: holdfast.Client) -> str:
-        return (await preview_topics(bus, *chosen)).in_words()
+        preview = await preview_topics(bus, *chosen)
+        return "; ".join(filter(None, (preview.in_words(), preview.late_warning)))
 
     async def work(bus: holdfast.Client) -> Result:
         former = await before_seek(bus, name, topic=named, partition=partitions)

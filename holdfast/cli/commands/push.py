@@ -11,7 +11,7 @@ import typer
 
 import holdfast
 from holdfast.cli.framework.command import Session, command
-from holdfast.cli.framework.options import Attempts
+from holdfast.cli.framework.options import Attempts, TimeBasis
 from holdfast.cli.framework.times import parse_position, parse_seconds
 from holdfast.errors import FailedPreconditionError
 from holdfast.text.log_format import TextFormatter
@@ -42,6 +42,7 @@ def push(
             "--from", metavar="POSITION", help="Where a new group starts: earliest, latest, a cut or a time."
         ),
     ] = "earliest",
+    time_basis: TimeBasis = "record",
     concurrency: Annotated[
         int,
         typer.Option("--concurrency", min=1, metavar="N", help="The maximum number of concurrent requests."),
@@ -87,6 +88,7 @@ def push(
             on_gone=stop,
             where=where,
             start=position,
+            time_basis=time_basis,
             concurrency=concurrency,
             retry=RETRY if attempts is None else replace(RETRY, attempts=attempts),
         )

@@ -11,7 +11,7 @@ from holdfast.cli.commands.publish import parse_header
 from holdfast.cli.framework.arguments import ValuesCommand, original_bytes
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm, counting
-from holdfast.cli.framework.options import Topic, Yes
+from holdfast.cli.framework.options import TimeBasis, Topic, Yes
 from holdfast.cli.framework.times import parse_position
 from holdfast.cli.output.printing import note, shown_time, text_or_base64
 from holdfast.cli.output.results import Result, Table
@@ -72,6 +72,7 @@ def set_route(
             help="Where a new route starts: earliest, latest, a cut, a time or an offset.",
         ),
     ] = "latest",
+    time_basis: TimeBasis = "record",
     dead_letter: Annotated[
         str | None,
         typer.Option(
@@ -108,6 +109,7 @@ def set_route(
             where=condition,
             new_key=new_key,
             start=begin,
+            time_basis=time_basis,
             dead_letter=dead_letter,
             exclude=exclude or (),
             timeout=session.timeout,
@@ -165,6 +167,7 @@ def seek(
             "--partition", min=0, metavar="N", help="Move only this partition, to an offset. May be repeated."
         ),
     ] = None,
+    time_basis: TimeBasis = "record",
     yes: Yes = False,
 ) -> None:
     """Move a route's position, for example to rewind it after correcting its condition.
@@ -182,9 +185,11 @@ def seek(
     effect += ", including those that it has copied before"
     from holdfast.operations.counts import of_route_seek
 
-    count = counting(session, lambda bus: of_route_seek(bus, name, position, partitions or ()))
+    count = counting(session, lambda bus: of_route_seek(bus, name, position, partitions or (), time_basis))
     confirm(yes, effect, f"The {effect}. Move it?", "nothing was moved", count=count)
-    route = session.call(lambda bus: bus.seek_route(name, offsets or position, timeout=session.timeout))
+    route = session.call(
+        lambda bus: bus.seek_route(name, offsets or position, time_basis=time_basis, timeout=session.timeout)
+    )
     Result(route, f"moved {name}; it has {route.lag:,} records to read").print()
     if route.errors and route.dead_letter:
         note(

@@ -45,6 +45,14 @@ Attempts = Annotated[
         "--attempts", metavar="N", min=0, help=f"{GROUP_SETTINGS['retry.attempts'].help} 0 retries forever."
     ),
 ]
+TimeBasis = Annotated[
+    Literal["record", "append"],
+    typer.Option(
+        "--time-basis",
+        case_sensitive=False,
+        help="Whether a time is an event time (record) or an append time (append).",
+    ),
+]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Topic = Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")]
 Group = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]

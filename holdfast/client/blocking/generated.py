@@ -1322,6 +1322,7 @@ class BlockingCalls:
         to: PositionInput | GroupPosition,
         *,
         partitions: Collection[int] = (),
+        time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> GroupInfo:
         """Move a group to another position. Running members continue from there.
@@ -1333,6 +1334,8 @@ class BlockingCalls:
             to: "earliest", "latest", a ``GroupPosition``, a cut, a datetime with a time zone, a time ago, an
                 offset, or offsets by partition. With offsets by partition, only those partitions move.
             partitions: partition numbers. The default is all partitions.
+            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
+                level 9 on). A seek by event time logs a warning if it skips late events.
 
         Raises:
             UnknownGroupError, UnknownTopicError, UnknownPartitionError: the group, topic or partition does
@@ -1340,10 +1343,19 @@ class BlockingCalls:
             OffsetOutOfRangeError: the offset does not exist; ``metadata`` has the valid range.
         """
         return self._inner.run(
-            self._client.seek_group(name, topic, to, partitions=partitions, timeout=timeout)
+            self._client.seek_group(
+                name, topic, to, partitions=partitions, time_basis=time_basis, timeout=timeout
+            )
         )
 
-    def seek_route(self, name: str, to: PositionInput, *, timeout: Duration | None = None) -> RouteInfo:
+    def seek_route(
+        self,
+        name: str,
+        to: PositionInput,
+        *,
+        time_basis: TimeBasis = "record",
+        timeout: Duration | None = None,
+    ) -> RouteInfo:
         """Move a route, for example back to the records that a wrong condition skipped.
 
         The route evaluates all records from there on, so it copies earlier matches again. Records that a
@@ -1351,13 +1363,14 @@ class BlockingCalls:
 
         Args:
             to: as ``start`` of ``set_route``. With offsets by partition, only those partitions move.
+            time_basis: as in ``set_route``. A seek by event time logs a warning if it skips late events.
 
         Raises:
             UnknownRouteError: there is no route of this name.
             OffsetOutOfRangeError: the offset does not exist, or retention has removed records after the cut.
             FailedPreconditionError: the cluster's feature level is below 5.
         """
-        return self._inner.run(self._client.seek_route(name, to, timeout=timeout))
+        return self._inner.run(self._client.seek_route(name, to, time_basis=time_basis, timeout=timeout))
 
     def set_archive(
         self,
@@ -1433,6 +1446,7 @@ class BlockingCalls:
         start: PositionInput = "latest",
         dead_letter: str | None = None,
         exclude: str | Sequence[str] = (),
+        time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
@@ -1445,9 +1459,11 @@ class BlockingCalls:
             where: a condition, such as ``"json.cents >= 10000"``. With None, every record matches.
             new_key: an expression for the key of the copy, such as ``"json.customer"``. With None, the key
                 stays.
-            start: "latest", "earliest", an event time, or offsets if there is a single source.
+            start: "latest", "earliest", a time, or offsets if there is a single source.
             dead_letter: the topic for records that cause an error. With None, they are only counted.
             exclude: names or patterns of topics that the patterns leave out. It needs feature level 5.
+            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
+                level 9 on).
 
         Raises:
             InvalidArgumentError: an expression is malformed, or the routes would form a loop.
@@ -1464,6 +1480,7 @@ class BlockingCalls:
                 start=start,
                 dead_letter=dead_letter,
                 exclude=exclude,
+                time_basis=time_basis,
                 timeout=timeout,
             )
         )

@@ -25,10 +25,10 @@ from holdfast.client.model.groups import (
     to_place,
 )
 from holdfast.client.model.inputs import Key, to_idempotency_key, to_whole
-from holdfast.client.model.positions import PositionInput, to_partitions, to_position
+from holdfast.client.model.positions import PositionInput, TimeBasis, to_partitions, to_position, with_basis
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.feature_level import check_filter_level
+from holdfast.client.transport.feature_level import check_filter_level, check_position_level
 from holdfast.client.transport.group_positions import log_warnings, position_field, read_position
 from holdfast.common.group_position import GroupPosition
 from holdfast.common.snapshots import snapshot
@@ -132,6 +132,7 @@ class GroupCalls(Calls):
         to: PositionInput | GroupPosition,
         *,
         partitions: Collection[int] = (),
+        time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> GroupInfo:
         """Move a group to another position. Running members continue from there.
@@ -143,6 +144,8 @@ class GroupCalls(Calls):
             to: "earliest", "latest", a ``GroupPosition``, a cut, a datetime with a time zone, a time ago, an
                 offset, or offsets by partition. With offsets by partition, only those partitions move.
             partitions: partition numbers. The default is all partitions.
+            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
+                level 9 on). A seek by event time logs a warning if it skips late events.
 
         Raises:
             UnknownGroupError, UnknownTopicError, UnknownPartitionError: the group, topic or partition does
@@ -158,9 +161,10 @@ class GroupCalls(Calls):
             name=name,
             topic=topic,
             partitions=to_partitions(partitions),
-            to=None if position else to_position(to, "to", self._effects.wall_us()),
+            to=None if position else with_basis(to_position(to, "to", self._effects.wall_us()), time_basis),
             to_position=position,
         )
+        await check_position_level(self._connected, request.to, timeout)
         group = await self._connected.call(Groups.SeekGroup, request, timeout)
         log_warnings(name, group.warnings)
         if group.missed:

@@ -25,7 +25,7 @@ from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import Start
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
 from holdfast.client.model.payloads import chosen_decoder
-from holdfast.client.model.positions import PositionInput, TimeBasis, to_position
+from holdfast.client.model.positions import PositionInput, TimeBasis, to_position, with_basis
 from holdfast.client.model.times import Duration, to_seconds, to_wait
 from holdfast.client.model.typed_record import records_of
 from holdfast.client.model.types import Batch, Payload_co, Record
@@ -300,6 +300,7 @@ class ReadingCalls(Calls):
         max_in_flight: int = 1000,
         prefetch_bytes: int | None = PREFETCH_BYTES,
         initial: Start = "earliest",
+        time_basis: TimeBasis = "record",
         auto_ack: bool = False,
         name: str | None = None,
         give_up_after: Duration | None = 60.0,
@@ -319,6 +320,8 @@ class ReadingCalls(Calls):
             max_in_flight: the maximum number of delivered records that are not acknowledged.
             prefetch_bytes: the approximate maximum size of prefetched records. None means no limit.
             initial: where to start in a partition for which the group has no offset.
+            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
+                level 9 on).
             auto_ack: acknowledge each record when the next one is asked for.
             name: the name that brokers show for this member. The default is the client's name.
             give_up_after: seconds without a broker after which iteration fails. None means never.
@@ -332,7 +335,7 @@ class ReadingCalls(Calls):
         hello = bus_pb2.SubscribeStart(
             group=group,
             topics=[topics] if isinstance(topics, str) else list(topics),
-            initial=to_position(initial, "initial", self._effects.wall_us()),
+            initial=with_basis(to_position(initial, "initial", self._effects.wall_us()), time_basis),
             format=bus_pb2.FORMAT_BATCHES,
             consumer_name=(self.options.name or self._effects.process_name()) if name is None else name,
             protocol=2,

@@ -17,11 +17,11 @@ from holdfast.client.model.inputs import (
     to_key,
     to_text,
 )
-from holdfast.client.model.positions import PositionInput, to_position
+from holdfast.client.model.positions import PositionInput, TimeBasis, to_position, with_basis
 from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict, from_route, from_verdict
 from holdfast.client.model.times import Duration, Time, to_seconds, to_us
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.feature_level import check_route_level
+from holdfast.client.transport.feature_level import check_position_level, check_route_level
 from holdfast.common.backoff import doubled
 from holdfast.common.time_window import missed_in_words
 from holdfast.conditions import Condition, KeyExpression
@@ -52,6 +52,7 @@ class RouteCalls(Calls):
         start: PositionInput = "latest",
         dead_letter: str | None = None,
         exclude: str | Sequence[str] = (),
+        time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> RouteInfo:
         """Create or change a route: the brokers copy each matching record to a topic, exactly once.
@@ -64,9 +65,11 @@ class RouteCalls(Calls):
             where: a condition, such as ``"json.cents >= 10000"``. With None, every record matches.
             new_key: an expression for the key of the copy, such as ``"json.customer"``. With None, the key
                 stays.
-            start: "latest", "earliest", an event time, or offsets if there is a single source.
+            start: "latest", "earliest", a time, or offsets if there is a single source.
             dead_letter: the topic for records that cause an error. With None, they are only counted.
             exclude: names or patterns of topics that the patterns leave out. It needs feature level 5.
+            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
+                level 9 on).
 
         Raises:
             InvalidArgumentError: an expression is malformed, or the routes would form a loop.
@@ -76,10 +79,11 @@ class RouteCalls(Calls):
         request = set_route_request(
             name, topics, to, where, new_key, start, dead_letter, self._effects.wall_us(), exclude
         )
+        request.start.CopyFrom(with_basis(request.start, time_basis))
+        await check_position_level(self._connected, request.start, timeout)
         await check_route_level(self._connected, request.definition, timeout)
         answer = await self._connected.call(Routes.SetRoute, request, timeout)
-        for warning in answer.warnings:
-            logger.warning("route %s: %s", name, warning)
+        _log_warnings(name, answer.warnings)
         if answer.existed and not request.start.latest:
             logger.warning(
                 "route %s exists and keeps its position, so start=%r is ignored; seek_route moves it, "
@@ -89,7 +93,14 @@ class RouteCalls(Calls):
             )
         return _positioned(answer)
 
-    async def seek_route(self, name: str, to: PositionInput, *, timeout: Duration | None = None) -> RouteInfo:
+    async def seek_route(
+        self,
+        name: str,
+        to: PositionInput,
+        *,
+        time_basis: TimeBasis = "record",
+        timeout: Duration | None = None,
+    ) -> RouteInfo:
         """Move a route, for example back to the records that a wrong condition skipped.
 
         The route evaluates all records from there on, so it copies earlier matches again. Records that a
@@ -97,6 +108,7 @@ class RouteCalls(Calls):
 
         Args:
             to: as ``start`` of ``set_route``. With offsets by partition, only those partitions move.
+            time_basis: as in ``set_route``. A seek by event time logs a warning if it skips late events.
 
         Raises:
             UnknownRouteError: there is no route of this name.
@@ -105,10 +117,12 @@ class RouteCalls(Calls):
         """
         request = pb.SeekRouteRequest(
             name=to_text(name, "name"),
-            to=to_position(to, "to", self._effects.wall_us()),
+            to=with_basis(to_position(to, "to", self._effects.wall_us()), time_basis),
             request_id=self._effects.producer_id(),
         )
+        await check_position_level(self._connected, request.to, timeout)
         answer = await self._connected.call(Routes.SeekRoute, request, timeout)
+        _log_warnings(name, answer.warnings)
         return _positioned(answer)
 
     async def route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
@@ -254,6 +268,11 @@ def set_route_request(
     return pb.SetRouteRequest(
         name=to_text(name, "name"), definition=definition, start=to_position(start, "start", now_us)
     )
+
+
+def _log_warnings(name: str, warnings: Sequence[str]) -> None:
+    for warning in warnings:
+        logger.warning("route %s: %s", name, warning)
 
 
 def _positioned(answer: pb.SetRouteResponse | pb.SeekRouteResponse) -> RouteInfo:

@@ -18,7 +18,7 @@ from holdfast.client.process.forking import FORKS
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.feature_level import check_filter_level
+from holdfast.client.transport.feature_level import check_filter_level, check_position_level
 from holdfast.common.alarm import Alarm
 from holdfast.common.tasks import cancel, settle
 from holdfast.errors import ClosedError, HoldfastError, InternalError, NoLeaderError, UnavailableError
@@ -251,6 +251,7 @@ class GroupStream(Link):
         """Check that the cluster can serve this stream, before each attempt to connect."""
         if self.core.view.definition is None:
             await check_filter_level(self.connection, self.core.hello.definition, timeout)
+            await check_position_level(self.connection, self.core.hello.initial, timeout)
 
     async def _serve(self, endpoint: Endpoint, backoff: Backoff) -> None:
         """Consume records over one call until it fails, or ``_read`` returns.

@@ -34,6 +34,7 @@ from holdfast.client.model.groups import (
 from holdfast.client.model.inputs import check_name
 from holdfast.client.model.payload_tags import Shape, shapes_of
 from holdfast.client.model.payloads import Decoder, allows_none, decoder_for, guarded
+from holdfast.client.model.positions import TimeBasis
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
@@ -111,6 +112,7 @@ class Options:
     on_filter_error: OnFilterError | None = None
     on_unknown_type: OnUnknownType | None = None
     rate_limit: TenantRate | None = None
+    time_basis: TimeBasis | None = None
 
     def __post_init__(self) -> None:
         _require(bool(self.topics) and all(_is_name(t) for t in self.topics), "topics", "must name topics")
@@ -422,6 +424,7 @@ def subscriber(
     prune: Prune | PruneWithContext | None = None,
     prune_every: Duration = 600.0,
     start: Start | None = None,
+    time_basis: TimeBasis | None = None,
     max_unacked: int | None = None,
     fair_by: str | None = None,
     tenant_rate: TenantRate | None = None,
@@ -484,6 +487,8 @@ def subscriber(
         prune_every: the seconds between two calls of ``prune``.
         start: where a new group starts: "earliest" (the default), "latest", a time, a cut, or a
             ``GroupPosition``, which needs a grant to manage the group.
+        time_basis: whether a time as ``start`` is an event time ("record", the default) or an append time
+            ("append", from feature level 9 on).
         max_unacked: how far delivery may run ahead of a partition's oldest unsettled record, in records.
         fair_by: "key", or the name of the header that identifies a record's tenant. Tenants then take turns.
             It needs the ordering "key" or "none". An empty string turns it off.

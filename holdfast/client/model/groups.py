@@ -14,7 +14,7 @@ from typing import Any, Literal, TypeAlias, cast
 
 from holdfast.client.model.cut import Cut, from_cut
 from holdfast.client.model.inputs import to_condition
-from holdfast.client.model.positions import to_position
+from holdfast.client.model.positions import TimeBasis, to_position, with_basis
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.routes import RecordInRoute, RouteInfo, from_record_in_route
 from holdfast.client.model.times import Duration, moment, seconds_of
@@ -91,6 +91,8 @@ class GroupDefinition:
             "dead_letter", which needs ``dead_letter``. None keeps the current value.
         rate_limit: the maximum delivery rate of the whole group, for all members together, in the forms of
             ``tenant_rate``. It works with and without ``fair_by``. A record that waits uses no attempt.
+        time_basis: whether a time as ``start`` is an event time ("record", the default) or an append time
+            ("append", from feature level 9 on).
 
     Raises:
         InvalidArgumentError: a field has the wrong type or an unknown value.
@@ -114,6 +116,7 @@ class GroupDefinition:
     where: str | Condition | None = None
     on_filter_error: OnFilterError | None = None
     rate_limit: TenantRate | None = None
+    time_basis: TimeBasis | None = None
 
     def __post_init__(self) -> None:
         for name, setting in GROUP_SETTINGS.items():
@@ -419,7 +422,7 @@ def definition_message(values: Mapping[str, Any], now_us: int | None) -> bus_pb2
     """Convert the settings that are not None to their wire form, or raise ``InvalidArgumentError``."""
     message = bus_pb2.GroupDefinition()
     for name, value in values.items():
-        if value is None:
+        if value is None or name == "time_basis":
             continue
         if name == "start":
             # A group's position is no part of the definition. The call that creates the group sends it.
@@ -433,6 +436,10 @@ def definition_message(values: Mapping[str, Any], now_us: int | None) -> bus_pb2
             message.where = (value if isinstance(value, Condition) else Condition(value)).text.strip()
         else:
             write_setting(message, GROUP_SETTINGS[name], value)
+    if (basis := values.get("time_basis")) is not None:
+        GROUP_SETTINGS["time_basis"].to_wire(basis)
+        if message.HasField("start"):
+            message.start.CopyFrom(with_basis(message.start, basis))
     return message
 
 
@@ -445,6 +452,8 @@ def from_definition(message: bus_pb2.GroupDefinition) -> GroupDefinition:
             continue
         if name in RATES:
             content = (content, getattr(message, f"{name}_seconds"))
+        elif name == "time_basis":
+            content = bus_pb2.TIME_BASIS_APPEND
         values[name] = _start(content) if name == "start" else setting.unit.from_wire(content)
     retry = Retry(**{name: values.pop(setting.name, None) for name, setting in RETRY_SETTINGS.items()})
     where = values.pop("where", None)
@@ -596,8 +605,8 @@ def to_start(start: Start, now_us: int | None = None) -> bus_pb2.Position:
 
 def _start(message: bus_pb2.Position) -> Start | None:
     kind = message.WhichOneof("position")
-    if kind == "time_us":
-        return moment(message.time_us)
+    if kind in ("time_us", "append_time_us"):
+        return moment(getattr(message, kind))
     if kind == "cut":
         return from_cut(message.cut)
     return cast(Start | None, kind)

@@ -62,6 +62,17 @@ def to_position(
     return bus_pb2.Position(offset=place)
 
 
+def with_basis(position: bus_pb2.Position, basis: TimeBasis) -> bus_pb2.Position:
+    """Return the position of a seek or a start in a time basis, which matters only if the position is a time.
+
+    Raises:
+        InvalidArgumentError: the basis is neither "record" nor "append".
+    """
+    if to_basis(basis) == bus_pb2.TIME_BASIS_APPEND and position.HasField("time_us"):
+        return bus_pb2.Position(append_time_us=position.time_us)
+    return position
+
+
 def to_basis(basis: TimeBasis) -> bus_pb2.TimeBasis:
     """Convert a time basis to its form on the wire.
 

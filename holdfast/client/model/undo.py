@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from holdfast.client.model.changed_values import grants_of
@@ -154,9 +155,11 @@ def _deleted_group(change: Change, name: str, _: object) -> Undo:
         return Undo((group_creation(name, GroupDefinition(topics=topics), former.position),))
     old, start = from_definition(former.group), GROUP_SETTINGS["start"]
     _check_spelling({each: it for each in GROUP_SETTINGS.values() if (it := each.value_in(old))})
-    commands = [group_creation(name, old, former.position)]
+    commands = [group_creation(name, replace(old, time_basis=None), former.position)]
     if start.value_in(old) != start.default:
-        commands.append(command("group update", name, start=start.format(old.start)))
+        commands.append(
+            command("group update", name, start=start.format(old.start), time_basis=old.time_basis)
+        )
     return Undo(tuple(commands))
 
 

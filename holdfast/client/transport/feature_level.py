@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Connection
-from holdfast.common.feature_levels import CUTS, FILTERS, ROUTE_EXCLUSIONS, Feature
+from holdfast.common.feature_levels import APPEND_TIMES, CUTS, FILTERS, ROUTE_EXCLUSIONS, Feature
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import TOPIC_LIMITS
@@ -26,6 +26,15 @@ async def check_filter_level(
     """Check that the cluster's feature level supports the settings in a group's definition."""
     cuts = [CUTS._replace(field="start")] if definition.start.HasField("cut") else []
     await check_level(connection, [*_features(GROUP_SETTINGS.values(), definition), *cuts], timeout)
+    await check_position_level(connection, definition.start, timeout)
+
+
+async def check_position_level(
+    connection: Connection, position: bus_pb2.Position, timeout: Duration | None
+) -> None:
+    """Check that every broker knows append times as positions, if this position is one."""
+    if position.HasField("append_time_us"):
+        await check_level(connection, [APPEND_TIMES], timeout)
 
 
 async def check_topic_level(

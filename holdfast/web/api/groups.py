@@ -66,6 +66,13 @@ class Definition(Strict):
     topics: Annotated[list[_Topic], Meta(min_length=1)]
     ordering: Literal["partition", "key", "none"] | None = None
     start: Annotated[str, Meta(description="earliest, latest, an absolute time or a cut.")] | None = None
+    time_basis: (
+        Annotated[
+            Literal["record", "append"],
+            Meta(description="Whether `start` is an event time or an append time."),
+        ]
+        | None
+    ) = None
     ack_timeout: (
         Annotated[float, Meta(ge=_MIN_LEASE, le=_MAX_LEASE, description="Seconds.")] | DurationText | None
     ) = None
@@ -293,6 +300,7 @@ def _to_definition(given: Definition) -> GroupDefinition:
         topics=list(dict.fromkeys(given.topics)),
         ordering=given.ordering,
         start=given.start,
+        time_basis=given.time_basis,
         ack_timeout=given.ack_timeout,
     )
 

@@ -6,7 +6,7 @@ from fastapi import APIRouter, Request, Response
 
 from holdfast import Client, PartitionLag
 from holdfast.operations.former_position import before_seek
-from holdfast.operations.seek_preview import Position, Preview, preview_seek
+from holdfast.operations.seek_preview import Position, Preview, TimeBasis, preview_seek
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Fields, Form, invalid
 from holdfast.web.pages.rendering import attempt, page
@@ -33,7 +33,7 @@ async def seek(bus: Bus, name: str, form: Form) -> Response:
     partition = form.whole("partition")
     partitions = () if partition is None else (partition,)
     to, former = _target(form), str((await before_seek(bus, name)).position or "")
-    await bus.seek_group(name, form["topic"] or None, to, partitions=partitions)
+    await bus.seek_group(name, form["topic"] or None, to, partitions=partitions, time_basis=_basis(form))
     if not 0 < len(former) <= _MAX_IN_ADDRESS:
         return finish("moved", "groups", name)
     return finish("moved", "groups", name, former=former, topic=form["topic"], partition=partition)
@@ -48,9 +48,15 @@ def _target(form: Fields) -> Position:
     return to
 
 
+def _basis(form: Fields) -> TimeBasis:
+    if form["time_basis"] not in ("", "record", "append"):
+        raise invalid("time_basis", "choose record or append as the time basis")
+    return "append" if form["time_basis"] == "append" else "record"
+
+
 async def _preview(bus: Client, lags: list[PartitionLag], form: Fields) -> Preview:
     to, partition = _target(form), form.whole("partition")
     chosen = [lag for lag in lags if form["topic"] in ("", lag.topic) and partition in (None, lag.partition)]
     if not chosen:
         raise invalid("partition", "the group reads no such partition")
-    return await preview_seek(bus, chosen, to)
+    return await preview_seek(bus, chosen, to, time_basis=_basis(form))

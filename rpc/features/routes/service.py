@@ -74,8 +74,9 @@ class RouteService(Service):
             kind = request.start.WhichOneof("position")
             op.earliest = kind not in (None, "latest")
             if kind not in (None, "latest", "earliest"):
-                starts, missed = await self._resolve(route, request.start, "start", left())
+                starts, window = await self._resolve(route, request.start, "start", left())
                 op.starts.extend(starts)
+                missed = window.missed
         else:
             op.checked_target = await self._demand_target(old)
         await self._node.submit(log_pb2.Op(set_route=op), left(), event)
@@ -116,14 +117,16 @@ class RouteService(Service):
         await self._policy.demand(to_define(route.name, route.definition))
         if to.WhichOneof("position") is None:
             raise invalid("to", "to is missing: earliest, latest, a time, a cut or offsets")
-        starts, missed = await self._resolve(route, to, "to", left())
+        starts, window = await self._resolve(route, to, "to", left())
         if to.HasField("offsets"):
             starts = [each for each in starts if each.partition in to.offsets.offsets]
         op = log_pb2.SeekRouteOp(
             name=route.name, starts=starts, generation=generation, request_id=request.request_id
         )
         await self._node.submit(log_pb2.Op(seek_route=op), left(), event)
-        return pb.SeekRouteResponse(route=self._describe_one(request.name), missed=missed)
+        return pb.SeekRouteResponse(
+            route=self._describe_one(request.name), missed=window.missed, warnings=window.warnings
+        )
 
     @call(
         "Routes/DeleteRoute",
@@ -237,14 +240,14 @@ class RouteService(Service):
 
     async def _resolve(
         self, route: StoredRoute, start: bus_pb2.Position, field: str, timeout: float
-    ) -> tuple[Sequence[log_pb2.FlowStart], int]:
-        """Return the offset of a position in each partition of the sources, and ``Window.missed``."""
+    ) -> tuple[Sequence[log_pb2.FlowStart], Window]:
+        """Return the offset of a position in each partition of the sources, and the window that found them."""
         kind = start.WhichOneof("position")
         if kind in ("offset", "offsets") and (route.definition.patterns or len(route.definition.topics) > 1):
             raise invalid(
                 field, "offsets need a single source; start several at earliest, latest, a time or a cut"
             )
-        window = Window(start, now_us=self._clock.wall_us())
+        window = Window(start, now_us=self._clock.wall_us(), counts_late=field == "to")
 
         def find() -> dict[PartitionRef, int]:
             states = {}
@@ -262,7 +265,7 @@ class RouteService(Service):
             log_pb2.FlowStart(topic_id=ref.topic_id, partition=ref.partition, offset=offset)
             for ref, offset in (await self._bridge.read_repaired(find, timeout)).items()
         ]
-        return starts, window.missed
+        return starts, window
 
     def _describe_one(self, name: str) -> pb.Route:
         with self._store.read() as reader:

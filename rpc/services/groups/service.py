@@ -255,7 +255,7 @@ class GroupsService(Service):
             sought = self._topics_read(request)
         # All offsets are found before the first is set, so a refusal changes nothing.
         pending: dict[tuple[str, int], log_pb2.FlowStart] = {}
-        window = Window(request.to, now_us=self._clock.wall_us())
+        window = Window(request.to, now_us=self._clock.wall_us(), counts_late=True)
         found = None
         if request.to_position:
             found = await self._resolve(GroupPosition.parse(request.to_position), sought, left())
@@ -284,7 +284,7 @@ class GroupsService(Service):
         with self._store.read() as reader:
             group = group_message(reader, request.name)
         group.missed = window.missed
-        group.warnings.extend(found.warnings if found else ())
+        group.warnings.extend(found.warnings if found else window.warnings)
         return group
 
     def _topics_read(self, request: groups_pb2.SeekGroupRequest) -> list[TopicRow]:
