@@ -19,7 +19,7 @@ FAIR = "group create g --topic orders --ordering key"
 ALL_OF_A_GROUP = (
     "--topic refunds --pattern 'o*' --exclude out --attempts 3 --first-backoff 1500ms --max-backoff 90m "
     "--multiplier 1.5 --jitter 0 --dead-letter dead --ack-timeout 7s --start 2020-01-02T03:04:05.678901Z "
-    "--max-unacked 50000 --max-retrying 9 --max-lease 1m --fair-by tenant --tenant-rate 3/90s "
+    "--time-basis append --max-unacked 50000 --max-retrying 9 --max-lease 1m --fair-by tenant --tenant-rate 3/90s "
     "--tenant-concurrency 2 --where 'json.n > 1' --on-filter-error dead-letter --rate-limit 600/m"
 )
 ALL_OF_A_TOPIC = (
@@ -45,6 +45,9 @@ CASES = [
         "group update g --fair-by none --where none --pattern none --rate-limit none",
     ],
     [f"{FAIR} {ALL_OF_A_GROUP}", "group delete g"],
+    [f"{FAIR} --start 2020-01-02", "group update g --time-basis append"],
+    [f"{FAIR} --start 2020-01-02 --time-basis append", "group update g --start latest"],
+    [f"{FAIR} --start 2020-01-02 --time-basis append", "group delete g"],
     ["group create g --pattern 'o*'", "group update g --topic refunds"],
     [f"{FAIR} --where 'json.n > 1' --max-unacked 50000", "group update g --where none"],
     [FAIR, "group update g --where \"key == 'alice'\""],

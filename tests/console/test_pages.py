@@ -384,6 +384,19 @@ async def test_a_move_is_previewed_and_changes_nothing_before_it_is_confirmed(sh
     assert str(await shop.bus.group_position("billing")) == former
 
 
+async def test_a_move_by_event_time_warns_of_late_events_and_one_by_append_time_includes_them(shop):
+    moment = shop.test.clock.now()
+    await shop.test.advance(61)
+    await shop.bus.publish("orders", "late", timestamp=moment.replace(year=2000))
+    await shop.bus.seek_group("billing", None, "latest")
+    assert "skips up to 1 record" in words(await get(shop, "/groups/billing/move", to=moment.isoformat()))
+    page = await get(shop, "/groups/billing/move", to=moment.isoformat(), time_basis="append")
+    assert "1 record would be delivered again" in words(page)
+    assert "--time-basis append" in words(page)
+    await shop.http.post("/groups/billing/move", data=hidden_fields(page))
+    assert (await shop.bus.lag("billing"))[0].records == 1
+
+
 async def test_a_parked_record_is_discarded_after_a_question(shop):
     await handle(shop, [lambda record: record.park(error="wait")])
     page = await get(shop, "/groups/billing/parked", topic="orders", partition=0, offset=0, discard=1)

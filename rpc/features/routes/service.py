@@ -241,7 +241,7 @@ class RouteService(Service):
     async def _resolve(
         self, route: StoredRoute, start: bus_pb2.Position, field: str, timeout: float
     ) -> tuple[Sequence[log_pb2.FlowStart], Window]:
-        """Return the offset of a position in each partition of the sources, and the window that found them."""
+        """Return the offset of a position in each partition of the sources, and their window."""
         kind = start.WhichOneof("position")
         if kind in ("offset", "offsets") and (route.definition.patterns or len(route.definition.topics) > 1):
             raise invalid(

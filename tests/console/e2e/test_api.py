@@ -341,6 +341,19 @@ async def test_a_token_settles_only_at_its_own_group(http, bus, topic):
         assert refusal(await http.post(f"/v1/groups/missing/{call}", json={})) == (404, "UNKNOWN_GROUP")
 
 
+async def test_a_group_starts_at_an_append_time(http, bus, topic):
+    await bus.publish(topic, "late", timestamp=1)
+    definition = {"topics": [topic], "start": "2020-01-01T00:00:00Z", "time_basis": "append"}
+    answer = ok(await http.post(f"/v1/groups/{topic}/receive", json={"wait": 30, "definition": definition}))
+    assert [record["value"] for record in answer["records"]] == ["late"]
+
+
+async def test_a_subscription_starts_at_an_append_time(bus, topic):
+    await bus.publish(topic, "late", timestamp=1)
+    async with bus.subscribe(topic, topic, initial="-1h", time_basis="append") as records:
+        assert (await asyncio.wait_for(anext(records), 30)).value == b"late"
+
+
 async def test_a_caller_that_leaves_stops_its_receive(http, bus, topic):
     waiting = asyncio.create_task(receive(http, topic, wait=60, definition={"topics": [topic]}))
     while "holdfast_console_streams 1" not in (await http.get("/metrics")).text:

@@ -1,0 +1,170 @@
+"""Seeks and starts by append time are not misled by late events or wrong clocks."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+from typer.testing import CliRunner
+
+import holdfast
+from holdfast import GroupDefinition, Record
+from holdfast.cli.app import app
+from holdfast.errors import FailedPreconditionError, GroupConflictError, InvalidArgumentError
+from holdfast.operations.counts import of_new_group
+from holdfast.v1 import bus_pb2, groups_pb2, replays_pb2
+from holdfast.v1.methods import Groups, Replays
+from tests.apply.kit import apply, empty_cluster, exported, passes
+from tests.changes.kit import words_of
+
+pytestmark = pytest.mark.slow
+
+HOUR = timedelta(hours=1)
+LATE = "skips up to 2 records that were appended more than a minute after that time"
+
+
+@pytest.fixture
+async def moment(client, test):
+    """Return a time between offsets 1 and 2. Offset 0 of `ahead` has a wrong clock; 2 to 4 are late."""
+    for topic in ("scans", "ahead", "out"):
+        await client.create_topic(topic, partitions=1)
+    await client.publish("ahead", "wrong", timestamp=test.clock.now() + 999 * HOUR)
+    await client.publish("ahead", "old")
+    await client.publish_many("scans", ["old"] * 2)
+    await test.advance(10)
+    moment = test.clock.now()
+    for pause in (59, 2, 2):
+        await test.advance(pause)
+        await client.publish("scans", "late", timestamp=moment - HOUR)
+    await client.publish("scans", "new")
+    await client.publish("ahead", "new")
+    await client.create_group("g", GroupDefinition(topics=["scans", "ahead"], start="latest"))
+    await client.seek_group("g", None, "latest")
+    await client.set_route("r", "scans", to="out")
+    return moment
+
+
+@pytest.fixture
+def run(client, monkeypatch):
+    async def run(line):
+        loop = asyncio.get_running_loop()
+        monkeypatch.setattr(
+            "holdfast.cli.framework.session.with_client",
+            lambda _, work: asyncio.run_coroutine_threadsafe(work(client), loop).result(),
+        )
+        result = await asyncio.to_thread(CliRunner().invoke, app, words_of(f"holdfast {line}"))
+        assert result.exit_code == 0, result.output
+        return " ".join(result.output.split())
+
+    return run
+
+
+async def floors(client, group="g"):
+    return {lag.topic: lag.floor for lag in await client.lag(group)}
+
+
+@pytest.mark.parametrize(("basis", "scans", "ahead"), [("record", 5, 0), ("append", 2, 2)])
+async def test_a_group_seeks_and_starts_in_either_basis(client, moment, caplog, basis, scans, ahead):
+    await client.seek_group("g", None, moment, time_basis=basis)
+    assert await floors(client) == {"scans": scans, "ahead": ahead}
+    assert (LATE in caplog.text) == (basis == "record")
+    definition = GroupDefinition(topics=["scans", "ahead"], start=moment, time_basis=basis)
+    assert f"{9 - scans - ahead} old records" in await of_new_group(client, definition)
+    stored = (await client.create_group("new", definition)).definition
+    assert (stored.start, stored.time_basis or "record") == (moment, basis)
+    assert await floors(client, "new") == {"scans": scans, "ahead": ahead}
+
+
+@pytest.mark.parametrize(("basis", "copies"), [("record", 1), ("append", 4)])
+async def test_a_route_seeks_and_starts_in_either_basis(client, moment, caplog, basis, copies):
+    await client.seek_route("r", moment, time_basis=basis)
+    assert (await client.wait_for_route("r")).routed == copies
+    assert (LATE in caplog.text) == (basis == "record")
+    await client.set_route("new", "scans", to="ahead", start=moment, time_basis=basis)
+    assert (await client.wait_for_route("new")).routed == copies
+
+
+async def test_a_seek_that_skips_no_late_event_does_not_warn(client, moment, caplog):
+    await client.seek_group("g", None, moment + timedelta(seconds=10))
+    assert "seek by event time" not in caplog.text
+
+
+async def test_handlers_start_at_an_append_time(client, test, moment):
+    seen = []
+
+    @holdfast.subscriber("scans", group="h", start=moment, time_basis="append")
+    async def handle(record: Record) -> None:
+        seen.append(record.offset)
+
+    test.include(handle)
+    await test.settle()
+    assert seen == [2, 3, 4, 5]
+    found = await client.find_record("scans", 0, 1)
+    assert [it.caveat for it in found.groups if it.group == "h"] == ["before start"]
+    with pytest.raises(GroupConflictError, match="by append time"):
+        await client.create_group("h", GroupDefinition(topics="scans", start=moment))
+
+
+async def test_the_commands_count_and_warn_as_the_seek_does(client, moment, run):
+    to = f"--to {moment.isoformat()}"
+    for command in ("group seek g --topic scans --dry-run", "route seek r --yes"):
+        assert LATE in await run(f"{command} {to}")
+    said = await run(f"group seek g {to} --time-basis append --yes")
+    assert "repeats up to 5 settled records" in said
+    assert "event time" not in said
+    assert await floors(client) == {"scans": 2, "ahead": 2}
+    assert "up to 4 records" in await run(f"route seek r {to} --time-basis append --yes")
+    await run(f"route set new -t scans --to ahead --start {moment.isoformat()} --time-basis append")
+    assert (await client.wait_for_route("new")).routed == 4
+
+
+async def test_the_set_up_file_takes_the_basis(client, moment):
+    start = f'topics = ["scans"]\nstart = "{moment.isoformat()}"\ntime_basis = "append"\n'
+    text = f'[groups.new]\n{start}[routes.new]\nto = "ahead"\n{start}'
+    await apply(client, text)
+    assert await floors(client, "new") == {"scans": 2}
+    assert (await client.wait_for_route("new")).routed == 4
+    assert await passes(client, text, strict=False)
+    assert 'time_basis = "append"' in (await exported(client))[0]
+
+
+async def test_below_level_9_the_option_is_refused():
+    async with empty_cluster(level=8) as bus:
+        for topic in ("a", "b"):
+            await bus.create_topic(topic)
+        for call in (
+            lambda: bus.set_route("r", "a", to="b", start="-1h", time_basis="append"),
+            lambda: bus.seek_route("r", "-1h", time_basis="append"),
+            lambda: bus.seek_group("g", "a", "-1h", time_basis="append"),
+            lambda: bus.create_group("g", GroupDefinition(topics="a", start="-1h", time_basis="append")),
+        ):
+            with pytest.raises(FailedPreconditionError, match="append time need feature level 9"):
+                await call()
+        definition = bus_pb2.GroupDefinition(topics=["a"], start=bus_pb2.Position(append_time_us=1))
+        with pytest.raises(FailedPreconditionError, match="append time need feature level 9"):
+            await bus._connected.call(
+                Groups.PutGroup, groups_pb2.PutGroupRequest(name="g", definition=definition), None
+            )
+
+
+async def test_a_wrong_basis_is_refused(client, moment):
+    with pytest.raises(InvalidArgumentError, match="time_basis"):
+        await client.seek_group("g", None, "latest", time_basis="event")
+    with pytest.raises(InvalidArgumentError, match="time_basis"):
+        GroupDefinition(topics="scans", time_basis="event")
+    request = replays_pb2.StartReplayRequest(name="fix")
+    request.definition.group, request.definition.start.append_time_us = "g", 1
+    with pytest.raises(InvalidArgumentError, match="TIME_BASIS_APPEND"):
+        await client._connected.call(Replays.StartReplay, request, None)
+
+
+@pytest.mark.parametrize(("ahead", "is_missing"), [(999 * HOUR, False), (timedelta(seconds=30), True)])
+async def test_an_expired_record_is_missing_only_if_its_time_is_credible(client, test, ahead, is_missing):
+    await client.create_topic("scans", partitions=1, retention_ms=1_000)
+    start = test.clock.now() + timedelta(seconds=20)
+    await client.publish("scans", "ahead", timestamp=test.clock.now() + ahead)
+    await test.advance(120)
+    await client.publish("scans", "fresh")
+    missed = []
+    batches = client.replay_batches("scans", start=start, on_missed=missed.append)
+    assert [it.first_offset async for it in batches] == [1]
+    assert bool(missed) == is_missing
