@@ -19,8 +19,9 @@ FAIR = "group create g --topic orders --ordering key"
 ALL_OF_A_GROUP = (
     "--topic refunds --pattern 'o*' --exclude out --attempts 3 --first-backoff 1500ms --max-backoff 90m "
     "--multiplier 1.5 --jitter 0 --dead-letter dead --ack-timeout 7s --start 2020-01-02T03:04:05.678901Z "
-    "--time-basis append --max-unacked 50000 --max-retrying 9 --max-lease 1m --fair-by tenant --tenant-rate 3/90s "
-    "--tenant-concurrency 2 --where 'json.n > 1' --on-filter-error dead-letter --rate-limit 600/m"
+    "--max-unacked 50000 --max-retrying 9 --max-lease 1m --fair-by tenant --tenant-rate 3/90s "
+    "--tenant-concurrency 2 --where 'json.n > 1' --on-filter-error dead-letter --rate-limit 600/m "
+    "--time-basis append"
 )
 ALL_OF_A_TOPIC = (
     "--max-record 1000 --retention 90m --retention-size 1GiB --idempotency-ttl 1h --backlog billing=9,5m "

@@ -24,6 +24,7 @@ from holdfast.common.time_window import (
 from holdfast.errors import HoldfastError, InvalidArgumentError, OffsetOutOfRangeError
 from holdfast.records import decode_batch
 from holdfast.storage import archive, partitions, rewrites, topics
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
@@ -207,18 +208,19 @@ class Window:
         """Tell whether retention has removed a record from the start time on."""
         time_us, by_append = self._start.time_us, self._basis == "append"
         if (trimmed := state.trimmed_times) is not None:
-            return (
-                trimmed.append_us if by_append else _credible(trimmed.event_us, trimmed.append_us)
-            ) >= time_us
+            if by_append:
+                return trimmed.append_us >= time_us
+            kept = partitions.index_at(
+                archive.outline(reader), ref.topic_id, ref.partition, state.start_offset
+            )
+            return _credible(trimmed.event_us, trimmed.append_us, kept) >= time_us
         # Below feature level 5 a trim stores no times, so they are estimated from what is left.
         first = partitions.index_at(reader, ref.topic_id, ref.partition, state.start_offset)
         if first is None:
             last_us = state.last_append_us
-            return (last_us if by_append else _credible(state.max_timestamp_us, last_us)) >= time_us
+            return (last_us if by_append else _credible(state.max_timestamp_us, last_us, None)) >= time_us
         removed_us = first.running_max_timestamp_us
-        if not by_append and first.max_timestamp_us < removed_us == _credible(
-            removed_us, first.append_time_us
-        ):
+        if not by_append and first.max_timestamp_us < removed_us <= first.append_time_us + TOLERANCE_US:
             return removed_us >= time_us
         topic = topics.read(reader, ref.topic_id)
         kept_us = 0 if topic is None or topic.retention_bytes else topic.retention_ms * 1_000
@@ -227,9 +229,13 @@ class Window:
         return (first.append_time_us if by_append else first.min_timestamp_us) > time_us
 
 
-def _credible(event_us: int, append_us: int) -> int:
-    """Return an event time, or the append time if the event time lies so far ahead that it must be wrong."""
-    return append_us if event_us > append_us + TOLERANCE_US else event_us
+def _credible(event_us: int, append_us: int, kept: IndexRow | None) -> int:
+    """Return the latest event time of removed records, or their append time if a clock must have been wrong.
+
+    A time far ahead is credible only if the first ``kept`` batch reaches it too, as in a topic of forecasts.
+    """
+    is_reached = kept is not None and kept.max_timestamp_us >= event_us
+    return event_us if is_reached or event_us <= append_us + TOLERANCE_US else append_us
 
 
 def _count_late(reader: Reader, ref: PartitionRef, offset: int, time_us: int) -> int:

@@ -51,6 +51,7 @@ def test_a_group_is_created_described_changed_and_deleted(alone: Holdfast) -> No
         "tenant_rate": None,
         "tenant_concurrency": None,
         "on_filter_error": None,
+        "time_basis": None,
         "rate_limit": None,
         "where": None,
     }
