@@ -30,9 +30,14 @@ def check_deletion(name: str, present: Any) -> None:
 
 def check_change(name: str, present: Any, wanted: Mapping[str, Any]) -> None:
     """Refuse limits that remove records of a protected topic, even if the same change ends the protection."""
-    for limit, harm in _GUARDED.items():
-        if present.protected and tightens(getattr(present, limit), wanted.get(limit, 0)):
-            raise _refusal(name, harm, field=f"limits.{limit}")
+    if limit := forbidden(present, wanted):
+        raise _refusal(name, _GUARDED[limit], field=f"limits.{limit}")
+
+
+def forbidden(present: Any, wanted: Mapping[str, Any]) -> str | None:
+    """Return the first of the wanted limits that a topic's protection forbids."""
+    lowered = (limit for limit in _GUARDED if tightens(getattr(present, limit), wanted.get(limit, 0)))
+    return next(lowered, None) if present.protected else None
 
 
 def _refusal(name: str, harm: str, **facts: str) -> FailedPreconditionError:

@@ -33,6 +33,8 @@ CASES = [
     ["topic create -- -new"],
     [f"topic update orders {ALL_OF_A_TOPIC}"],
     ["topic update orders --retention 30d --protected"],
+    ["topic update orders --protected", "topic update orders --retention 30d"],
+    ["topic update orders --protected", "topic update orders --retention none --no-protected"],
     ["topic update out --compact-after 1h"],
     [
         f"topic update out {ALL_OF_A_TOPIC}",
@@ -113,6 +115,15 @@ def test_the_cases_change_every_setting_and_reach_every_undo():
     changes = [set(case[-1].split()) for case in CASES]
     missing = {it for it in _WRITERS if not any(set(spelled.get(it, it).split()) <= each for each in changes)}
     assert missing <= {"delete topic", "delete schema", "delete schedule"}
+
+
+async def test_an_undo_says_that_it_removes_records_and_lifts_a_protection_only_if_it_must(bus):  # noqa: F811
+    await bus.change_topic("orders", protected=True)
+    await bus.change_topic("orders", retention_ms=0)
+    await bus.change_topic("orders", max_record_bytes=1_000)
+    harmless, longer = await bus.changes(limit=2)
+    assert (len(harmless.undo), harmless.note) == (1, "")
+    assert longer.note == "the undo removes old records, read or not"
 
 
 async def test_the_undo_of_a_filter_brings_the_skipped_records_back(bus, test):  # noqa: F811

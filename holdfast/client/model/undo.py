@@ -15,14 +15,16 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.settings.commands import group_creation, options_of
 from holdfast.settings.group_rules import max_unacked_after
 from holdfast.settings.groups import GROUP_SETTINGS
+from holdfast.settings.protection import forbidden, unprotect_command
 from holdfast.settings.setting import Setting
-from holdfast.settings.topics import TOPIC_LIMITS
+from holdfast.settings.topics import TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.text.shell import command
 from holdfast.v1.changes_pb2 import Change, ChangedState
 
 #: An undo has at most this many commands, because nobody would paste more.
 _MAX_COMMANDS = 32
 _NO_POSITION = "the former position was too large to keep"
+_PROTECTED = TOPIC_SETTINGS["protected"]
 
 
 class Undo(NamedTuple):
@@ -80,19 +82,27 @@ def _topic(change: Change, name: str, _: object) -> Undo:
     if not change.HasField("after"):
         raise _NoUndoError("only a backup from before this time has the topic's records")
     new = to_topic_info(change.after.topic)
-    if change.HasField("before"):
-        values = _former_values(TOPIC_LIMITS, to_topic_info(change.before.topic), new)
-    else:
-        values = {each: False for each in TOPIC_LIMITS if each.value_in(new) is True}
-    _check_spelling(values)
-    # A flag is turned off by a command of its own, because the flag may forbid the other changes.
-    flags = {each: value for each, value in values.items() if value is False}
-    others = {each: value for each, value in values.items() if value is not False}
-    commands = tuple(command("topic update", name, **options_of(part)) for part in (flags, others) if part)
     if not change.HasField("before"):
-        return Undo((*commands, command("topic delete", name)), "the undo also deletes the topic's records")
-    has_lost = any(each.loss and each.loss.follows(was, each.value_in(new)) for each, was in others.items())
-    return Undo(commands, "what the brokers have removed since does not come back" if has_lost else "")
+        unprotect = (unprotect_command(name),) if new.protected else ()
+        return Undo((*unprotect, command("topic delete", name)), "the undo also deletes the topic's records")
+    old = to_topic_info(change.before.topic)
+    values = _former_values(TOPIC_LIMITS, old, new)
+    _check_spelling(values)
+    commands, wanted = [], {each.name: was for each, was in values.items()}
+    # Only a command of its own lifts the protection. The next one puts it back, if the topic had it.
+    if new.protected and (not old.protected or forbidden(new, wanted)):
+        commands.append(unprotect_command(name))
+        values.pop(_PROTECTED, None)
+        values |= {_PROTECTED: True} if old.protected else {}
+    if values:
+        commands.append(command("topic update", name, **options_of(values)))
+    notes: dict[str, None] = {}
+    for each, was in values.items():
+        if each.loss and each.loss.follows(was, each.value_in(new)):
+            notes["what the brokers have removed since does not come back"] = None
+        elif each.loss and each.loss.follows(each.value_in(new), was):
+            notes[f"the undo {each.loss.warning}"] = None
+    return Undo(tuple(commands), "; ".join(notes))
 
 
 def _schema(change: Change, name: str, _: object) -> Undo:
