@@ -25,6 +25,8 @@ from holdfast.text.sizes import counted, human_bytes
 
 #: An exact count gives way to an upper bound after this time. Any count ends after twice this time.
 PATIENCE_SECONDS = 5.0
+#: The text of a failed count begins with these words.
+UNCOUNTED = "affects records that could not be counted"
 #: A filter is tried on this many of the latest records, in each of at most ``_MAX_LISTED`` topics.
 _SAMPLE = 1_000
 #: A count covers at most this many topics or groups that cost a call each.
@@ -41,7 +43,7 @@ async def try_count(count: Awaitable[str]) -> str:
     except (UnknownGroupError, UnknownReplayError, UnknownRouteError, UnknownTopicError):
         return ""  # The change itself reports the unknown name.
     except (HoldfastError, TimeoutError) as error:
-        return f"affects records that could not be counted: {str(error) or 'the count took too long'}"
+        return f"{UNCOUNTED}: {str(error) or 'the count took too long'}"
 
 
 async def _exact_or(exact: Awaitable[str], bound: Callable[[], Awaitable[str]]) -> str:

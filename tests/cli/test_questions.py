@@ -223,6 +223,18 @@ def test_a_count_that_lacks_a_grant_stops_no_command(shop, monkeypatch):
 
 
 @pytest.mark.slow
+def test_only_a_counted_loss_stops_a_script_that_updates_a_topic(shop, monkeypatch):
+    async def too_slow(*_):
+        raise TimeoutError
+
+    assert "add --yes" in shop("topic update orders --retention 1m", status=USAGE).err
+    monkeypatch.setattr(counts, "of_topic_change", too_slow)
+    assert shop("topic update orders --retention 1m", answer=False, status=1).questions
+    assert "could not be counted" in shop("topic update orders --retention 1m").err
+    assert shop.bus.topic("orders").retention_ms == 60_000
+
+
+@pytest.mark.slow
 def test_a_slow_count_gives_way_to_an_upper_bound(shop, monkeypatch):
     erase = Client.erase
 

@@ -126,7 +126,7 @@ def delete(session: Session, name: Topic, yes: Yes = False) -> Result:
 
 def _confirm_update(session: Session, name: str, changes: dict[str, Any], yes: bool) -> None:
     """Say which records new limits delete, and ask if there are any."""
-    from holdfast.operations.counts import of_earlier_compaction, of_topic_change
+    from holdfast.operations.counts import UNCOUNTED, of_earlier_compaction, of_topic_change
 
     sooner = ""
     if topic := _look_up(session, name):
@@ -135,7 +135,8 @@ def _confirm_update(session: Session, name: str, changes: dict[str, Any], yes: b
     lost = counting(session, lambda bus: of_topic_change(bus, name, changes))()
     if effect := ", and ".join(filter(None, (lost, sooner))):
         question, otherwise = f"Change topic {name}?", "nothing was changed"
-        confirm(yes, f"this {effect}", question, otherwise, count=lambda: effect, scripts_pass=not lost)
+        passes = not lost or lost.startswith(UNCOUNTED)
+        confirm(yes, f"this {effect}", question, otherwise, count=lambda: effect, scripts_pass=passes)
 
 
 def _look_up(session: Session, name: str) -> TopicInfo | None:
