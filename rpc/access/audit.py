@@ -28,7 +28,6 @@ from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.storage import journal, topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Store, Writer
-from holdfast.text.passwords import hide_passwords
 from holdfast.v1 import log_pb2
 
 logger = logging.getLogger(__name__)
@@ -254,8 +253,6 @@ def _plain(details: Message | Mapping[str, Any]) -> dict[str, Any]:
     for key, value in kept.items():
         if isinstance(value, dict):
             kept[key] = _plain(value)
-        elif key == "url":
-            kept[key] = hide_passwords(value)
         elif key in EXPRESSION_FIELDS and may_spell_key(value):
             kept[key] = "left out: may spell a key"
     return kept

@@ -130,6 +130,7 @@ class BrokerGauges:
     topics: TopicsMoment = TopicsMoment()
     marks: int = 0
     limits: tuple[tuple[str, float], ...] = ()
+    unlisted_bytes: int = 0
     running_erasures: int = 0
     waiting_erasures: int = 0
     untracked_topics: int = 0
@@ -427,6 +428,13 @@ GAUGES = (
         "Used share of a cluster-wide limit; on the leader only",
         ("limit",),
         lambda g: [((name,), share) for name, share in g.limits],
+    ),
+    Gauge(
+        "holdfast.changes.bytes",
+        "By",
+        "Size of the changes that are kept outside the audit topic. Above 16 MiB, the oldest are dropped",
+        (),
+        lambda g: (((), g.unlisted_bytes),),
     ),
     Gauge(
         "holdfast.timers.overdue",

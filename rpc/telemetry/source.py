@@ -31,7 +31,7 @@ from holdfast.rpc.telemetry.gauges import (
     TopicsMoment,
     TopicTimers,
 )
-from holdfast.storage import archive, delayed, erasures, lineage, marks, partitions, topics
+from holdfast.storage import archive, changes, delayed, erasures, lineage, marks, partitions, topics
 from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
 from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2
@@ -176,6 +176,7 @@ def read_gauges(
         topics=of_topics,
         marks=known,
         limits=_limits(store) if leading else (),
+        unlisted_bytes=_unlisted_bytes(store),
         running_erasures=running_erasures,
         untracked_topics=untracked_topics,
         needs_vacuum=needs_vacuum,
@@ -198,6 +199,14 @@ def _limits(store: Store) -> tuple[tuple[str, float], ...]:
             return tuple((each.name, each.used / each.maximum) for each in read_totals(reader))
     except HoldfastError:
         return ()  # The store is closing.
+
+
+def _unlisted_bytes(store: Store) -> int:
+    try:
+        with store.read() as reader:
+            return changes.totals(reader).size
+    except HoldfastError:
+        return 0  # The store is closing.
 
 
 def _routes(store: Store) -> tuple[routes_pb2.Route, ...]:

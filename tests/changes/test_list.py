@@ -8,7 +8,6 @@ import pytest
 from holdfast import GroupDefinition
 from holdfast.common.key_conditions import may_spell_key
 from holdfast.errors import InvalidArgumentError
-from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.features.retention.job import Retention
 from holdfast.storage import changes
 
@@ -68,6 +67,11 @@ async def test_a_worker_is_recorded_only_if_it_changes_something(bus, test):  # 
     assert stored(test) == before
     await start(ack_timeout=20)
     assert (await bus.changes("mail"))[0].in_words() == ["ack_timeout: 10s -> 20s"]
+    # A command that repeats a worker's option changes no value, nor the note that a worker has set it.
+    await start(ack_timeout=20, dead_letter="dead")
+    before = stored(test)
+    await run("holdfast group update mail --dead-letter dead")
+    assert stored(test) == before
 
 
 async def test_readers_of_topics_see_no_trail(bus):  # noqa: F811
@@ -87,14 +91,11 @@ async def test_the_trail_holds_no_key_payload_or_secret(bus, test):  # noqa: F81
     ]
     await bus.start_replay("fix", "billing", start="earliest", where="json.customer == 'alice'")
     await bus.cancel_delayed("out", "alice", audit=True)
-    await test._node.services.node.auditor.note(
-        AuditEvent("set archive", "cluster", {"url": "s3://a:alice@host/b"})
-    )
     await bus.delete_schedule("s")
     await bus.delete_route("r")
     await bus.delete_group("g")
     token = await bus.create_token("shop")
-    assert len(await bus.changes()) == 19
+    assert len(await bus.changes()) == 18
     assert b"alice" not in stored(test)
     assert b"secret" not in stored(test)
     assert token[-20:].encode() not in stored(test)

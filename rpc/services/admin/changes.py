@@ -6,11 +6,14 @@ import heapq
 import json
 import struct
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import islice
 from typing import NamedTuple
 
+from holdfast.cluster.delivery.log.cuts import applied_history
 from holdfast.cluster.names import AUDIT_TOPIC
 from holdfast.common.audit_records import concerns
+from holdfast.common.group_position import GroupPosition
 from holdfast.records import decode_batch
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.node.status import invalid
@@ -60,10 +63,11 @@ def _read_page(r: Reader, request: ListChangesRequest) -> ListChangesResponse:
     numbers = _PAGE.unpack(request.page or _FIRST_PAGE)
     unlisted, listed = numbers[:2], numbers[2:]
     both = heapq.merge(_unlisted(r, unlisted), _listed(r, listed), key=lambda it: it.log_index, reverse=True)
-    answer, size = ListChangesResponse(), 0
+    answer, size, history = ListChangesResponse(), 0, applied_history(r)
     for _, place, change in islice(both, _EXAMINED):
         unlisted, listed = (unlisted, place) if change.HasField("offset") else (place, listed)
         if concerns(change.record, request.name):
+            _adopt(change, history)
             answer.changes.append(change)
             size += change.ByteSize()
             if size >= _PAGE_BYTES or len(answer.changes) == request.limit:
@@ -76,6 +80,18 @@ def _read_page(r: Reader, request: ListChangesRequest) -> ListChangesResponse:
         record = {"identity": "the brokers", "action": "drop older changes", "target": "cluster"}
         answer.changes.add(time_us=displaced_us, record=json.dumps(record | {"details": facts}).encode())
     return answer
+
+
+def _adopt(change: Change, history: bytes) -> None:
+    """Give a change's positions the present history, so that its undo also works after a restore.
+
+    A store that holds a change has applied the log up to it, so the offsets still mean the same records.
+    """
+    for state in (change.before, change.after):
+        if state.position:
+            state.position = str(replace(GroupPosition.parse(state.position), history=history.hex()))
+        if state.HasField("cut"):
+            state.cut.history = history
 
 
 def _unlisted(r: Reader, before: tuple[int, int]) -> Iterator[_Found]:

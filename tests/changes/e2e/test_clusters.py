@@ -8,10 +8,18 @@ import grpc
 import pytest
 
 import holdfast
+from holdfast.backup import restore
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
+from holdfast.cli.actions.seeking import seek_topics
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import PermissionDeniedError
+from holdfast.errors import InvalidArgumentError, PermissionDeniedError
+from holdfast.rpc.overload.admission import Admission
+from holdfast.rpc.telemetry.gauges import GroupsMoment, text
+from holdfast.rpc.telemetry.source import read_gauges
+from holdfast.storage import changes
+from tests.backup.e2e.kit import running
+from tests.changes.kit import run
 from tests.support.brokers import leader_first, single, three
 from tests.support.secure_clients import secured, secured_follower
 from tests.support.upgrading import restart, wait_level
@@ -104,3 +112,56 @@ async def test_the_trail_of_release_0_8_stays_as_it_is(tmp_path):
                 "t": 60_000,
             }
             assert [json.loads(it.value)["action"] async for it in bus.replay("holdfast.audit")] == ["erase"]
+
+
+async def test_a_metric_shows_the_size_of_the_changes(tmp_path):
+    async with single(tmp_path) as (broker, _):
+        with broker.store.read() as reader:
+            [change] = changes.oldest(reader)
+        shown = text(read_gauges(broker.store, broker.engine.status, Admission(1, 1), GroupsMoment))
+    assert float(shown.split("\nholdfast_changes_bytes ")[1].split()[0]) == len(change.message)
+
+
+async def test_an_archives_password_never_reaches_the_trail(tmp_path):
+    async with running(tmp_path) as (_, bus):
+        with pytest.raises(InvalidArgumentError, match="credentials"):
+            await bus.set_archive("http://ada:secret@127.0.0.1:1/archive")
+        assert await bus.changes() == []
+
+
+async def test_a_restored_cluster_keeps_its_changes_and_their_undo(tmp_path):
+    async with running(tmp_path / "live") as (_, bus):
+        for topic in ("t", "empty"):
+            await bus.create_topic(topic, partitions=1)
+        await bus.publish_many("t", [b"1", b"2", b"3"])
+        await bus.create_group("g", holdfast.GroupDefinition(topics="t"))
+        await bus.seek_group("g", "t", 1)
+        await bus.backup(tmp_path / "backup")
+        await bus.set_route("r", "empty", to="t")
+        await bus.delete_route("r")
+        await bus.seek_group("g", "t", "latest")
+        await bus.backup(tmp_path / "backup")
+        saved = await bus.changes()
+        await bus.delete_group("g")
+    restore(tmp_path / "backup", tmp_path / "new")
+    async with running(tmp_path / "new") as (broker, bus):
+        found = await bus.changes()
+        assert [(it.time, it.action) for it in found] == [(it.time, it.action) for it in saved]
+        for line in (*found[0].undo, *found[1].undo):
+            await run(f"{line} --endpoint {broker.client_address}")
+        assert [lag.records for lag in await bus.lag("g")] == [2]
+        assert [it.action for it in await bus.changes(limit=3)] == ["set route", "seek group", "seek group"]
+
+
+@pytest.mark.timeout(180)
+async def test_a_seek_in_all_topics_works_with_release_0_3(tmp_path):
+    cluster = LocalCluster(tmp_path, size=1)
+    cluster.brokers["n1"].release = released.source(released.THIRD_LEVEL)
+    with cluster:
+        async with holdfast.connect(cluster.endpoints) as bus:
+            for topic in ("a", "b"):
+                await bus.create_topic(topic, partitions=1)
+                await bus.publish(topic, b"1")
+            await bus.create_group("g", holdfast.GroupDefinition(topics=["a", "b"]))
+            group = await seek_topics(bus, "g", (), "latest", (), 10)
+            assert [(it.topic, it.floor) for it in group.partitions] == [("a", 1), ("b", 1)]
