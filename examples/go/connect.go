@@ -23,7 +23,7 @@ var retries = grpc.WithDefaultServiceConfig(`{"methodConfig": [{
 	"timeout": "90s",
 	"retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "0.5s", "backoffMultiplier": 3, "maxBackoff": "15s",
-		"retryableStatusCodes": ["UNAVAILABLE", "ABORTED", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED"]
+		"retryableStatusCodes": ["UNAVAILABLE", "ABORTED", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED", "CANCELLED", "UNKNOWN", "INTERNAL"]
 	}
 }]}`)
 

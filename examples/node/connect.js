@@ -3,7 +3,23 @@
 'use strict';
 
 const fs = require('fs');
+const path = require('path');
 const grpc = require('@grpc/grpc-js');
+const protoLoader = require('@grpc/proto-loader');
+
+const { 'google.rpc.Status': Status, 'google.rpc.ErrorInfo': ErrorInfo } = protoLoader.loadSync(
+  ['google/rpc/status.proto', 'google/rpc/error_details.proto'],
+  { includeDirs: [path.join(__dirname, '..', '..', 'proto')], defaults: true },
+);
+
+// Returns false only for an error that has Holdfast's ErrorInfo and no RetryInfo.
+function retriable(error) {
+  const trailers = error.metadata?.get('grpc-status-details-bin') ?? [];
+  const details = trailers.flatMap((it) => Status.deserialize(it).details);
+  const all = (type) => details.filter((it) => it.type_url.endsWith(`/google.rpc.${type}`));
+  const fromBroker = all('ErrorInfo').some((it) => ErrorInfo.deserialize(it.value).domain === 'holdfast');
+  return !fromBroker || all('RetryInfo').length > 0;
+}
 
 function credentials({ HOLDFAST_CA, HOLDFAST_CERT, HOLDFAST_KEY, HOLDFAST_TOKEN_FILE } = process.env) {
   if (!HOLDFAST_CA) return grpc.credentials.createInsecure();
@@ -42,10 +58,12 @@ const retries = {
       timeout: '90s',
       retryPolicy: {
         maxAttempts: 5, initialBackoff: '0.5s', backoffMultiplier: 3, maxBackoff: '15s',
-        retryableStatusCodes: ['UNAVAILABLE', 'ABORTED', 'RESOURCE_EXHAUSTED', 'DEADLINE_EXCEEDED'],
+        retryableStatusCodes: [
+          'UNAVAILABLE', 'ABORTED', 'RESOURCE_EXHAUSTED', 'DEADLINE_EXCEEDED', 'CANCELLED', 'UNKNOWN', 'INTERNAL',
+        ],
       },
     }],
   }),
 };
 
-module.exports = { credentials, inTurn, keepalives, retries, target };
+module.exports = { credentials, inTurn, keepalives, retriable, retries, target };

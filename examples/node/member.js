@@ -5,8 +5,8 @@
 const { randomUUID } = require('crypto');
 const { setTimeout: sleep } = require('timers/promises');
 const { status } = require('@grpc/grpc-js');
+const { retriable } = require('./connect');
 
-const TRANSIENT = ['UNAVAILABLE', 'DEADLINE_EXCEEDED', 'ABORTED', 'RESOURCE_EXHAUSTED', 'CANCELLED'];
 const MAX_ATTEMPTS = 30;
 const CONCURRENCY = 4;
 // Until its welcome, a broker sends a heartbeat each second.
@@ -42,7 +42,8 @@ class Member {
       try {
         return await this.#follow(bus.Subscribe());
       } catch (error) {
-        if (!TRANSIENT.includes(status[error.code]) || ++this.#attempts === MAX_ATTEMPTS) throw error;
+        // An error without a status code is a bug in this program, which no new connection cures.
+        if (!(error.code in status) || !retriable(error) || ++this.#attempts === MAX_ATTEMPTS) throw error;
         console.error('reconnecting:', error.message);
       } finally {
         bus.close();

@@ -51,3 +51,9 @@ async def test_apply_names_the_former_route_until_it_is_deleted(old, new):
         assert (await plan_of(bus, "[topics.scans]")).differences == []
         await bus.delete_route(old)
         assert (await plan_of(bus, FILE.format(new))).differences == []
+
+
+async def test_a_record_that_is_published_with_the_headers_of_a_copy_is_no_copy(client, test):
+    await client.create_topic("east")
+    await client.publish("east", b"", headers={"holdfast-route": "r/scans/0/0", "kept": "yes"})
+    assert [list(it.headers) async for it in client.replay("east")] == [[("kept", b"yes")]]

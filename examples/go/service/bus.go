@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	pb "worker/holdfast/v1"
@@ -87,8 +87,18 @@ func (c *Connection) settle(ctx context.Context, request *pb.SettleRequest) erro
 	return err
 }
 
-var transient = []codes.Code{
-	codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.ResourceExhausted, codes.Canceled,
+// retriable is false only for an error that has Holdfast's ErrorInfo and no RetryInfo.
+func retriable(err error) bool {
+	fromBroker := false
+	for _, detail := range status.Convert(err).Details() {
+		switch it := detail.(type) {
+		case *errdetails.RetryInfo:
+			return true
+		case *errdetails.ErrorInfo:
+			fromBroker = fromBroker || it.Domain == "holdfast"
+		}
+	}
+	return !fromBroker
 }
 
 type method[Q, R any] func(pb.EventBusClient, context.Context, Q, ...grpc.CallOption) (R, error)
@@ -103,7 +113,7 @@ func call[Q, R any](ctx context.Context, c *Connection, send method[Q, R], reque
 		limited, cancel := context.WithTimeout(ctx, deadline)
 		response, err = send(pb.NewEventBusClient(channel), limited, request)
 		cancel()
-		if !slices.Contains(transient, status.Code(err)) || ctx.Err() != nil || attempt == 30 {
+		if err == nil || !retriable(err) || ctx.Err() != nil || attempt == 30 {
 			return response, err
 		}
 		log.Println("retrying:", err)

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type CallOptions, type requestCallback, type ServiceError, status } from '@grpc/grpc-js';
-import type { Connection } from './connection.js';
+import type { CallOptions, requestCallback, ServiceError } from '@grpc/grpc-js';
+import { type Connection, retriable } from './connection.js';
 import type { EventBusClient } from './generated/holdfast/v1/EventBus.js';
 import type { FailedRecordInput } from './generated/holdfast/v1/FailedRecord.js';
 import type { GroupDefinitionInput } from './generated/holdfast/v1/GroupDefinition.js';
@@ -13,8 +13,6 @@ import type { SettleResponse } from './generated/holdfast/v1/SettleResponse.js';
 /** Handles one record. If it throws, the group retries the record. */
 export type Handler = (record: Record) => Promise<void>;
 type Send<R> = (stub: EventBusClient, options: CallOptions, done: requestCallback<R>) => void;
-
-const TRANSIENT = ['UNAVAILABLE', 'DEADLINE_EXCEEDED', 'ABORTED', 'RESOURCE_EXHAUSTED', 'CANCELLED'];
 
 export class Bus {
   constructor(private readonly connection: Connection) {}
@@ -81,7 +79,7 @@ export class Bus {
           send(stub, { deadline: Date.now() + 3000 }, (error, it) => (error ? reject(error) : resolve(it!)));
         });
       } catch (error) {
-        if (!TRANSIENT.includes(status[(error as ServiceError).code]) || attempt === 30) throw error;
+        if (!retriable(error as ServiceError) || attempt === 30) throw error;
         console.error('retrying:', String(error));
       }
       await sleep(attempt * 100);

@@ -2,18 +2,31 @@ import { readFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import * as grpc from '@grpc/grpc-js';
-import { loadSync } from '@grpc/proto-loader';
+import { loadSync, type MessageTypeDefinition } from '@grpc/proto-loader';
 import type { ProtoGrpcType } from './generated/bus.js';
 import type { EventBusClient } from './generated/holdfast/v1/EventBus.js';
 
 // These options must match those of the script "generate" in package.json.
-const proto = loadSync('holdfast/v1/bus.proto', {
+const proto = loadSync(['holdfast/v1/bus.proto', 'google/rpc/status.proto', 'google/rpc/error_details.proto'], {
   includeDirs: [fileURLToPath(new URL('../../../proto', import.meta.url))],
   longs: Number,
   enums: String,
   defaults: true,
 });
 const { EventBus } = (grpc.loadPackageDefinition(proto) as unknown as ProtoGrpcType).holdfast.v1;
+
+type Detail = { type_url: string; value: Buffer };
+const Status = proto['google.rpc.Status'] as MessageTypeDefinition<object, { details: Detail[] }>;
+const ErrorInfo = proto['google.rpc.ErrorInfo'] as MessageTypeDefinition<object, { domain: string }>;
+
+/** Returns false only for an error that has Holdfast's ErrorInfo and no RetryInfo. */
+export function retriable(error: grpc.ServiceError): boolean {
+  const trailers = (error.metadata?.get('grpc-status-details-bin') ?? []) as Buffer[];
+  const details = trailers.flatMap((it) => Status.deserialize(it).details);
+  const all = (type: string) => details.filter((it) => it.type_url.endsWith(`/google.rpc.${type}`));
+  const fromBroker = all('ErrorInfo').some((it) => ErrorInfo.deserialize(it.value).domain === 'holdfast');
+  return !fromBroker || all('RetryInfo').length > 0;
+}
 
 /** Keeps a channel to one broker at a time. */
 export class Connection {

@@ -19,6 +19,8 @@ import holdfast
 from holdfast.chaos.processes import LocalCluster
 from holdfast.v1 import bus_pb2, bus_pb2_grpc
 
+from .failing_broker import FAILURES, failing_broker
+
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -120,6 +122,16 @@ def test_the_member_on_a_stream_reconnects_and_keeps_its_records(tmp_path, role,
         assert "reconnecting" in said
         with holdfast.connect_sync(addresses[1:]) as bus:
             assert [lag.records for lag in bus.lag("g", linearizable=True)] == [0]
+
+
+@pytest.mark.release
+@pytest.mark.timeout(300)
+@pytest.mark.usefixtures("node_modules")
+def test_the_member_on_a_stream_reconnects_unless_a_broker_calls_the_error_final() -> None:
+    with failing_broker() as (address, calls):
+        command = ["node", "-e", MEMBER, address]
+        done = subprocess.run(command, cwd=EXAMPLE, input="", capture_output=True, text=True, check=False)
+    assert (done.returncode, len(calls)) == (1, len(FAILURES)), done.stderr
 
 
 @pytest.fixture(scope="module")

@@ -17,6 +17,8 @@ import holdfast
 from holdfast.cli.run import run
 from holdfast.testing import embedded_broker_sync
 
+from .failing_broker import FAILURES, failing_broker
+
 pytestmark = [
     pytest.mark.release(but=["typescript-secure-balancer"]),
     pytest.mark.timeout(900),
@@ -107,6 +109,14 @@ def test_a_lasting_error_ends_the_service_without_retries(service, address):
         assert program.wait() == 1
     assert "misspelt" in said
     assert not re.search("retrying.*misspelt", said)
+
+
+@pytest.mark.parametrize("service", TOOLS, indirect=True)
+def test_the_details_of_an_error_decide_on_a_retry_and_its_code_does_not(service):
+    with failing_broker() as (address, calls), started(service, address) as program:
+        said = program.stderr.read()
+        assert program.wait() == 1
+    assert len(calls) == len(FAILURES), said
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs a second loopback address")

@@ -1,15 +1,13 @@
 package example;
 
-import static io.grpc.Status.Code.ABORTED;
-import static io.grpc.Status.Code.CANCELLED;
-import static io.grpc.Status.Code.DEADLINE_EXCEEDED;
-import static io.grpc.Status.Code.RESOURCE_EXHAUSTED;
-import static io.grpc.Status.Code.UNAVAILABLE;
-import static io.grpc.Status.Code.UNKNOWN;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import com.google.protobuf.Any;
 import com.google.protobuf.ByteString;
+import com.google.protobuf.InvalidProtocolBufferException;
+import com.google.rpc.ErrorInfo;
+import com.google.rpc.RetryInfo;
 import holdfast.v1.EventBusGrpc;
 import holdfast.v1.EventBusGrpc.EventBusBlockingStub;
 import holdfast.v1.Ordering;
@@ -21,10 +19,9 @@ import holdfast.v1.Record;
 import holdfast.v1.SettleRequest;
 import holdfast.v1.SettleResponse;
 import io.grpc.ManagedChannel;
-import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
+import io.grpc.protobuf.StatusProto;
 import java.util.HashMap;
-import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executors;
@@ -33,10 +30,6 @@ import java.util.function.Function;
 
 /** Publishes without duplicates, and consumes in order by key. Threads may share it. */
 record Bus(Connection connection) {
-  // grpc-java reports UNKNOWN if the connection closes while it writes a request.
-  private static final Set<Status.Code> TRANSIENT =
-      Set.of(UNAVAILABLE, DEADLINE_EXCEEDED, ABORTED, RESOURCE_EXHAUSTED, CANCELLED, UNKNOWN);
-
   /** Handles one record. If it throws, the group retries the record. */
   interface Handler {
     void handle(Record record) throws Exception;
@@ -111,6 +104,22 @@ record Bus(Connection connection) {
     response.getRefusedList().forEach(it -> System.err.println("the broker refused: " + it));
   }
 
+  /** Returns false only for an error that has Holdfast's ErrorInfo and no RetryInfo. */
+  private static boolean retriable(StatusRuntimeException error) {
+    var status = StatusProto.fromStatusAndTrailers(error.getStatus(), error.getTrailers());
+    var details = status.getDetailsList();
+    return details.stream().anyMatch(it -> it.is(RetryInfo.class))
+        || details.stream().noneMatch(Bus::isFromBroker);
+  }
+
+  private static boolean isFromBroker(Any detail) {
+    try {
+      return detail.unpack(ErrorInfo.class).getDomain().equals("holdfast");
+    } catch (InvalidProtocolBufferException anotherType) {
+      return false;
+    }
+  }
+
   /** Makes up to 30 attempts, each with another channel. A frozen broker costs 3 seconds. */
   private <R> R call(Function<EventBusBlockingStub, R> send) throws InterruptedException {
     ManagedChannel channel = null;
@@ -119,7 +128,7 @@ record Bus(Connection connection) {
       try {
         return send.apply(EventBusGrpc.newBlockingStub(channel).withDeadlineAfter(3, SECONDS));
       } catch (StatusRuntimeException error) {
-        if (!TRANSIENT.contains(error.getStatus().getCode()) || attempt == 30) {
+        if (!retriable(error) || attempt == 30) {
           throw error;
         }
         System.err.println("retrying: " + error.getMessage());
