@@ -94,7 +94,7 @@ if TYPE_CHECKING:
     from holdfast.client.model.received import Nack, Received, ReceivedList
     from holdfast.client.model.replays import ReplayInfo
     from holdfast.client.model.retry import Retry
-    from holdfast.client.model.routes import RecordInRoute, RouteInfo, RouteTrial, RouteVerdict
+    from holdfast.client.model.routes import RecordInRoute, RouteInfo, RouteRepair, RouteTrial, RouteVerdict
     from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaReport
     from holdfast.client.model.timers import Delayed, ScheduleInfo
     from holdfast.client.model.types import (
@@ -192,7 +192,7 @@ _HOMES = {
     "client.model.retry": ("Retry",),
     "client.model.replays": ("ReplayInfo",),
     "client.model.erasure": ("Erased",),
-    "client.model.routes": ("RecordInRoute", "RouteInfo", "RouteTrial", "RouteVerdict"),
+    "client.model.routes": ("RecordInRoute", "RouteInfo", "RouteRepair", "RouteTrial", "RouteVerdict"),
     "client.model.archive": (
         "ArchiveDamage",
         "ArchiveGap",
@@ -303,6 +303,7 @@ __all__ = [
     "RetryingRecord",
     "Revoking",
     "RouteInfo",
+    "RouteRepair",
     "RouteTrial",
     "RouteVerdict",
     "ScheduleInfo",

@@ -53,6 +53,8 @@ REDRIVE_KEEPS_KEY = REDRIVE + "keeps-key"
 SCHEDULE = "holdfast-schedule"
 #: The route that made this copy, and the original record, as ROUTE/TOPIC/PARTITION/OFFSET.
 ROUTE = "holdfast-route"
+#: The id of the route's repair that made this copy, which may therefore follow newer records of its key.
+LATE = "holdfast-late"
 #: This empty header marks the tombstone that an erasure appends.
 ERASED = "holdfast-erased"
 #: The details of a CloudEvent's JSON form that the record's value and other headers do not preserve.

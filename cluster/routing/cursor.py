@@ -170,8 +170,11 @@ class Cursor:
         # backlog limit. A blocked route sends a single record, to test whether the target has room.
         limits = [limit.max_records // 4 for limit in from_stored(target.backlog) if limit.max_records]
         max_records = 1 if self.waiting_reason else min([_MAX_STEP_RECORDS, *limits])
-        self.draft = Draft(self.rule, target, self.binding.dead, max_records, self._max_step_bytes)
+        self.draft = self._make_draft(max_records)
         self.unstored_since = math.inf
+
+    def _make_draft(self, max_records: int) -> Draft:
+        return Draft(self.rule, self.binding.target, self.binding.dead, max_records, self._max_step_bytes)
 
     def _enqueue(self, reader: Reader, sources: Sources, key: Key) -> None:
         row = self._head(reader, sources, key)

@@ -74,10 +74,7 @@ class Draft:
         origin = batch.topic, batch.row.partition, batch.row.base_offset + index
         try:
             if error is None:
-                copy = self._rule.copy(record, batch.subject(index), evaluator)
-                headers = (*copy.headers, self._rule.header(*origin))
-                self._place(self._target, Plain(copy.key, copy.value, copy.timestamp_us, headers), origin[1])
-                self.counts.routed += 1
+                self._add_copy(batch, index, self._rule.copy(record, batch.subject(index), evaluator))
         except EvaluationError as failure:
             error = failure
         if error is not None:
@@ -96,6 +93,12 @@ class Draft:
             batches += blobs
             parts.append((topic, sum(map(len, blobs)), len(placed)))
         return batches, parts
+
+    def _add_copy(self, batch: SourceBatch, index: int, copy: Plain) -> None:
+        row = batch.row
+        headers = (*copy.headers, self._rule.header(batch.topic, row.partition, row.base_offset + index))
+        self._place(self._target, Plain(copy.key, copy.value, copy.timestamp_us, headers), row.partition)
+        self.counts.routed += 1
 
     def _fail(
         self, record: Plain, origin: tuple[str, int, int], append_us: int, text: str, now_us: int

@@ -32,6 +32,7 @@ from holdfast.common.feature_levels import (
     REDELIVERIES,
     REVISIONS,
     ROUTE_EXCLUSIONS,
+    ROUTE_REPAIRS,
     ROUTED_REDRIVES,
     SCHEMAS,
     STORED_TOPICS,
@@ -84,6 +85,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.OpenObjectOp.salt": TWINS,
     "holdfast.v1.TransactOp.delays": DELAYS,
     "holdfast.v1.TransactOp.routed": ROUTED_REDRIVES,
+    "holdfast.v1.RouteStepOp.repair": ROUTE_REPAIRS,
     "holdfast.v1.RouteDefinition.exclude": ROUTE_EXCLUSIONS,
 }
 

@@ -26,7 +26,7 @@ from holdfast.cluster.state.reshape import hold, reshape
 from holdfast.cluster.state.restore import restore
 from holdfast.cluster.state.rewind import rewind_clock
 from holdfast.cluster.state.rewrite import compacted, rewrite
-from holdfast.cluster.state.route_ops import delete_route, route_step, seek_route, set_route
+from holdfast.cluster.state.route_ops import delete_route, repair_route, route_step, seek_route, set_route
 from holdfast.cluster.state.schedules import delete_schedule, pause_schedule, set_schedule
 from holdfast.cluster.state.schemas import delete_schema, set_schema
 from holdfast.cluster.state.seek import seek_group
@@ -126,6 +126,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "set_route": Operation(set_route, since.ROUTES),
     "delete_route": Operation(delete_route, since.ROUTES),
     "seek_route": Operation(seek_route, since.ROUTE_SEEKS),
+    "repair_route": Operation(repair_route, since.ROUTE_REPAIRS),
     "route_step": Operation(route_step, since.ROUTES, has_blob=True),
     "rewrite": Operation(rewrite, since.REWRITES, has_blob=True),
     "compacted": Operation(compacted, since.COMPACTION),

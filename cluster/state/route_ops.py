@@ -1,4 +1,4 @@
-"""Applies SetRouteOp, SeekRouteOp, DeleteRouteOp and RouteStepOp.
+"""Applies SetRouteOp, SeekRouteOp, RepairRouteOp, DeleteRouteOp and RouteStepOp.
 
 A step appends copies and moves the route behind their originals. It names the position that it began at, and
 is refused if the route is elsewhere. So each record is copied once, whichever leader proposes a step and
@@ -32,7 +32,7 @@ from holdfast.errors import (
     UnavailableError,
     UnknownTopicError,
 )
-from holdfast.storage import definitions, routes, topics
+from holdfast.storage import definitions, erasures, routes, topics
 from holdfast.storage.definitions import Kind
 from holdfast.storage.port import Reader, Writer
 from holdfast.storage.topics import TopicRow
@@ -71,6 +71,7 @@ def set_route(context: EntryContext, op: log_pb2.SetRouteOp) -> log_pb2.OpResult
         routes.delete_offsets(w, name, topic_id)
     progress = progress_of(w, name)
     progress.generation = context.index
+    _end_repair(progress)
     routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
     definitions.write(w, Kind.ROUTE, name, row.SerializeToString(deterministic=True))
     context.topics_changed = True  # The leader's router loads the routes again when topics change.
@@ -99,9 +100,32 @@ def seek_route(context: EntryContext, op: log_pb2.SeekRouteOp) -> log_pb2.OpResu
         progress.counts.missed += sum(max(new - old, 0) for old, new in zip(before, after, strict=True))
         routes.write_offsets(w, name, topic.id, after)
     progress.generation, progress.seek_id = context.index, op.request_id
+    _end_repair(progress)
     routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
     context.topics_changed = True
     return log_pb2.OpResult()
+
+
+def repair_route(context: EntryContext, op: log_pb2.RepairRouteOp) -> log_pb2.OpResult:
+    """Let one repair append copies, and no earlier one. The route itself goes on undisturbed.
+
+    Raises:
+        HoldfastError: refused, nothing was written.
+    """
+    w, name = context.w, check_name(op.name, what="route", field="name")
+    progress = progress_of(w, name)
+    if not progress.generation:
+        raise unknown_route(name)
+    if op.generation != progress.generation or op.claim.number != progress.repair.number + 1:
+        raise UnavailableError(f"another call has just changed route {name!r}; retry this call")
+    progress.repair.CopyFrom(log_pb2.RepairClaim(id=op.claim.id, number=op.claim.number, at=context.index))
+    routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
+    return log_pb2.OpResult()
+
+
+def _end_repair(progress: log_pb2.RouteProgress) -> None:
+    if progress.HasField("repair"):
+        progress.repair.id = progress.repair.at = 0
 
 
 def delete_route(context: EntryContext, op: log_pb2.DeleteRouteOp) -> log_pb2.OpResult:
@@ -131,7 +155,10 @@ def route_step(
     """
     w, name = context.w, check_name(op.name, what="route", field="name")
     progress = progress_of(w, name)
-    check_generation(op, progress.generation)
+    if op.HasField("repair"):
+        check_repair(w, op, progress.repair)
+    else:
+        check_generation(op, progress.generation)
     moved: dict[int, list[int]] = {}
     for move in op.moves:
         topic = context.catalog.topic(w, move.topic_id)
@@ -153,7 +180,7 @@ def route_step(
     for append, allowed in zip(op.appends, checked, strict=True):
         store_append(context, append, allowed, acks)
         is_dead = bool(op.counts.errors) and _is_dead_letter_topic(context, name, append.topic_id)
-        note_copies(context, moved, append.topic_id, dead_letters=is_dead)
+        note_copies(context, [*moved, *op.repair.source_ids], append.topic_id, dead_letters=is_dead)
     for topic_id, offsets in moved.items():
         routes.write_offsets(w, name, topic_id, offsets)
     if op.counts.ByteSize():
@@ -188,6 +215,17 @@ def check_generation(op: log_pb2.RouteStepOp, generation: int) -> None:
     """
     if not generation or op.generation != generation:
         raise StaleGroupError(f"route {op.name!r} was changed or deleted after this step was planned")
+
+
+def check_repair(r: Reader, op: log_pb2.RouteStepOp, claim: log_pb2.RepairClaim) -> None:
+    """Check that a step belongs to the route's latest repair, and that it knows every erasure.
+
+    Raises:
+        StaleGroupError: another repair, a change of the route or an erase has come since it was planned.
+    """
+    check_generation(op, claim.at)
+    if op.repair.last_erasure != erasures.summary(r).last_number:
+        raise StaleGroupError(f"an erase has begun after this step of route {op.name!r} was planned")
 
 
 def check_position(move: log_pb2.RouteMove, offset: int) -> None:

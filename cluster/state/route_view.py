@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from holdfast.cluster.group_definition import fits_any
-from holdfast.errors import UnknownRouteError
+from holdfast.errors import FailedPreconditionError, UnknownRouteError
 from holdfast.storage import definitions, partitions, routes, topics
 from holdfast.storage.definitions import Kind
 from holdfast.storage.port import Reader
@@ -106,4 +106,13 @@ def unknown_route(name: str) -> UnknownRouteError:
     """Build the error for a route that does not exist."""
     return UnknownRouteError(
         f"no route {name!r}; `holdfast route list` shows the routes", metadata={"route": name}
+    )
+
+
+def repair_ended(name: str) -> FailedPreconditionError:
+    """Build the error for a repair that another call has ended. A retry would end that call in turn."""
+    return FailedPreconditionError(
+        f"this repair has ended, because another call has repaired, changed or moved route {name!r}; "
+        "`holdfast changes` shows who made it. It is safe to repair again",
+        metadata={"route": name},
     )

@@ -17,6 +17,7 @@ from holdfast.apply.toml_text import Keys, Table
 from holdfast.apply.units import Binary, Headers, Interval, Json
 from holdfast.common.identities import Action
 from holdfast.operations import counts
+from holdfast.operations.repair_advice import advise_repair
 from holdfast.settings import losses, units
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
@@ -101,10 +102,13 @@ class _Routes(Kind):
             if self.reads(change.after, t.name) and not self.reads(change.before, t.name)
         ]
         filled = {topic.name: records for topic in added if (records := counts.records_in(topic))}
-        return [
+        warnings = [
             f"the route skips the {counted(n, 'record')} that {name} already has"
             for name, n in filled.items()
         ]
+        if change.before and self.value(change.after, "where") != self.value(change.before, "where"):
+            warnings.append(await advise_repair(bus, change.keys[1]))
+        return warnings
 
     async def count(self, bus: Client, change: Change) -> str:
         where = self.value(change.after, "where")

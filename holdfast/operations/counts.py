@@ -21,6 +21,7 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from holdfast.operations.seek_preview import Position, Preview, TimeBasis, first_offset, preview_seek
+from holdfast.text.shell import command
 from holdfast.text.sizes import counted, human_bytes
 
 #: An exact count gives way to an upper bound after this time. Any count ends after twice this time.
@@ -282,14 +283,33 @@ def _unsettled(lags: Sequence[PartitionLag]) -> str:
 async def of_route_seek(
     bus: Client, name: str, to: Position, partitions: Sequence[int], basis: TimeBasis = "record"
 ) -> str:
-    """Count the records that a route would have to read after a seek, and those that it has now."""
+    """Count the records that a route would have to read after a seek, and those that it would copy again."""
     route = await bus.route(name)
     sources = [topic for topic in await bus.topics() if route.reads(topic.name)]
     preview = await _preview_from(bus, sources, to, partitions, basis)
     after = counted(preview.again, "record")
     where = " in these partitions" if partitions else ""
     phrase = f"gives the route up to {after} to read{where}; in all, it now has {route.lag:,}"
-    return "; ".join(filter(None, (phrase, preview.late_warning)))
+    phrase = "; ".join(filter(None, (phrase, preview.late_warning)))
+    advice = f"`{command('route repair', name)} --from POSITION` copies only what the target lacks"
+
+    async def exact() -> str:
+        start: Any = to
+        if len(route.topics) == 1 and not route.patterns:
+            ends = {part.partition: part.end_offset for part in sources[0].partition_info}
+            start = ends | {move.lag.partition: move.to for move in preview.moves}
+        elif isinstance(to, datetime) and basis == "record":
+            return await bound()  # A repair takes no event time, and offsets only of a single source.
+        again = (await bus.repair_route(name, start, dry_run=True)).present
+        return f"{phrase}. It copies {counted(again, 'record')} a second time; {advice}" if again else phrase
+
+    async def bound() -> str:
+        again = counted(min(preview.again, route.routed), "record")
+        # A repair refuses a compacted target, for which the seek is right.
+        hint = "" if (await bus.topic(route.to)).compact_after_ms else f"; {advice}"
+        return f"{phrase}. It copies up to {again} a second time{hint}"
+
+    return await _exact_or(exact(), bound) if preview.again else phrase
 
 
 async def of_route_filter(bus: Client, name: str, where: str) -> str:

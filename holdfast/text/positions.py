@@ -94,3 +94,8 @@ def parse_due(text: str) -> tuple[Literal["delay", "at"], int]:
     if (distance := relative_us(text, future=True)) is not None:
         return "delay", max(distance, 0)
     return "at", parse_moment(text, 0, require_zone=True)
+
+
+def format_cut(history: str, index: int) -> str:
+    """Return the text of a cut. ``history`` is in hexadecimal digits."""
+    return f"cut:{history}:{index}"

@@ -78,7 +78,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "report_damage", "forget_chunks", "set_archive", "check_archive", "open_object", "store_chunks", "settle_objects", "add_trace", "hold", "expire_changes", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "report_damage", "forget_chunks", "set_archive", "check_archive", "open_object", "store_chunks", "settle_objects", "add_trace", "hold", "expire_changes", "repair_route", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -127,6 +127,7 @@ class Op(_message.Message):
     ADD_TRACE_FIELD_NUMBER: _ClassVar[int]
     HOLD_FIELD_NUMBER: _ClassVar[int]
     EXPIRE_CHANGES_FIELD_NUMBER: _ClassVar[int]
+    REPAIR_ROUTE_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -176,8 +177,9 @@ class Op(_message.Message):
     add_trace: AddTraceOp
     hold: HoldOp
     expire_changes: ExpireChangesOp
+    repair_route: RepairRouteOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., report_damage: _Optional[_Union[ReportDamageOp, _Mapping]] = ..., forget_chunks: _Optional[_Union[ForgetChunksOp, _Mapping]] = ..., set_archive: _Optional[_Union[SetArchiveOp, _Mapping]] = ..., check_archive: _Optional[_Union[ArchiveCheck, _Mapping]] = ..., open_object: _Optional[_Union[OpenObjectOp, _Mapping]] = ..., store_chunks: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., settle_objects: _Optional[_Union[SettleObjectsOp, _Mapping]] = ..., add_trace: _Optional[_Union[AddTraceOp, _Mapping]] = ..., hold: _Optional[_Union[HoldOp, _Mapping]] = ..., expire_changes: _Optional[_Union[ExpireChangesOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., report_damage: _Optional[_Union[ReportDamageOp, _Mapping]] = ..., forget_chunks: _Optional[_Union[ForgetChunksOp, _Mapping]] = ..., set_archive: _Optional[_Union[SetArchiveOp, _Mapping]] = ..., check_archive: _Optional[_Union[ArchiveCheck, _Mapping]] = ..., open_object: _Optional[_Union[OpenObjectOp, _Mapping]] = ..., store_chunks: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., settle_objects: _Optional[_Union[SettleObjectsOp, _Mapping]] = ..., add_trace: _Optional[_Union[AddTraceOp, _Mapping]] = ..., hold: _Optional[_Union[HoldOp, _Mapping]] = ..., expire_changes: _Optional[_Union[ExpireChangesOp, _Mapping]] = ..., repair_route: _Optional[_Union[RepairRouteOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches", "schema_revision")
@@ -966,19 +968,49 @@ class SeekRouteOp(_message.Message):
     request_id: int
     def __init__(self, name: _Optional[str] = ..., starts: _Optional[_Iterable[_Union[FlowStart, _Mapping]]] = ..., generation: _Optional[int] = ..., request_id: _Optional[int] = ...) -> None: ...
 
+class RepairRouteOp(_message.Message):
+    __slots__ = ("name", "generation", "claim")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    generation: int
+    claim: RepairClaim
+    def __init__(self, name: _Optional[str] = ..., generation: _Optional[int] = ..., claim: _Optional[_Union[RepairClaim, _Mapping]] = ...) -> None: ...
+
+class RepairClaim(_message.Message):
+    __slots__ = ("id", "number", "at")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    AT_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    number: int
+    at: int
+    def __init__(self, id: _Optional[int] = ..., number: _Optional[int] = ..., at: _Optional[int] = ...) -> None: ...
+
+class RepairStep(_message.Message):
+    __slots__ = ("last_erasure", "source_ids")
+    LAST_ERASURE_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_IDS_FIELD_NUMBER: _ClassVar[int]
+    last_erasure: int
+    source_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, last_erasure: _Optional[int] = ..., source_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+
 class RouteStepOp(_message.Message):
-    __slots__ = ("name", "generation", "moves", "appends", "counts")
+    __slots__ = ("name", "generation", "moves", "appends", "counts", "repair")
     NAME_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     MOVES_FIELD_NUMBER: _ClassVar[int]
     APPENDS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
+    REPAIR_FIELD_NUMBER: _ClassVar[int]
     name: str
     generation: int
     moves: _containers.RepeatedCompositeFieldContainer[RouteMove]
     appends: _containers.RepeatedCompositeFieldContainer[AppendOp]
     counts: _routes_pb2.RouteCounts
-    def __init__(self, name: _Optional[str] = ..., generation: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[RouteMove, _Mapping]]] = ..., appends: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ...) -> None: ...
+    repair: RepairStep
+    def __init__(self, name: _Optional[str] = ..., generation: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[RouteMove, _Mapping]]] = ..., appends: _Optional[_Iterable[_Union[AppendOp, _Mapping]]] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ..., repair: _Optional[_Union[RepairStep, _Mapping]] = ...) -> None: ...
 
 class RouteMove(_message.Message):
     __slots__ = ("topic_id", "partition", "from_offset", "to_offset")
@@ -1005,16 +1037,18 @@ class RouteRow(_message.Message):
     def __init__(self, definition: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., version: _Optional[int] = ..., defined_by: _Optional[str] = ..., defined_at_us: _Optional[int] = ...) -> None: ...
 
 class RouteProgress(_message.Message):
-    __slots__ = ("generation", "counts", "last_error_at_us", "seek_id")
+    __slots__ = ("generation", "counts", "last_error_at_us", "seek_id", "repair")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     LAST_ERROR_AT_US_FIELD_NUMBER: _ClassVar[int]
     SEEK_ID_FIELD_NUMBER: _ClassVar[int]
+    REPAIR_FIELD_NUMBER: _ClassVar[int]
     generation: int
     counts: _routes_pb2.RouteCounts
     last_error_at_us: int
     seek_id: int
-    def __init__(self, generation: _Optional[int] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ..., last_error_at_us: _Optional[int] = ..., seek_id: _Optional[int] = ...) -> None: ...
+    repair: RepairClaim
+    def __init__(self, generation: _Optional[int] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ..., last_error_at_us: _Optional[int] = ..., seek_id: _Optional[int] = ..., repair: _Optional[_Union[RepairClaim, _Mapping]] = ...) -> None: ...
 
 class StartReplayOp(_message.Message):
     __slots__ = ("name", "definition", "windows", "started_by")

@@ -71,6 +71,7 @@ class Quotas:
 class Routes:
     SetRoute = Method[routes_pb2.SetRouteRequest, routes_pb2.SetRouteResponse]("/holdfast.v1.Routes/SetRoute", routes_pb2.SetRouteResponse)
     SeekRoute = Method[routes_pb2.SeekRouteRequest, routes_pb2.SeekRouteResponse]("/holdfast.v1.Routes/SeekRoute", routes_pb2.SeekRouteResponse)
+    RepairRoute = Method[routes_pb2.RepairRouteRequest, routes_pb2.RepairRouteResponse]("/holdfast.v1.Routes/RepairRoute", routes_pb2.RepairRouteResponse)
     GetRoute = Method[routes_pb2.GetRouteRequest, routes_pb2.GetRouteResponse]("/holdfast.v1.Routes/GetRoute", routes_pb2.GetRouteResponse)
     ListRoutes = Method[routes_pb2.ListRoutesRequest, routes_pb2.ListRoutesResponse]("/holdfast.v1.Routes/ListRoutes", routes_pb2.ListRoutesResponse)
     DeleteRoute = Method[routes_pb2.DeleteRouteRequest, routes_pb2.DeleteRouteResponse]("/holdfast.v1.Routes/DeleteRoute", routes_pb2.DeleteRouteResponse)

@@ -115,6 +115,48 @@ class SeekRouteResponse(_message.Message):
     warnings: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., missed: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
+class RepairRouteRequest(_message.Message):
+    __slots__ = ("name", "start", "position", "dry_run", "repair_id", "continues")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    REPAIR_ID_FIELD_NUMBER: _ClassVar[int]
+    CONTINUES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    start: _bus_pb2.Position
+    position: str
+    dry_run: bool
+    repair_id: int
+    continues: bool
+    def __init__(self, name: _Optional[str] = ..., start: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., position: _Optional[str] = ..., dry_run: bool = ..., repair_id: _Optional[int] = ..., continues: bool = ...) -> None: ...
+
+class RepairRouteResponse(_message.Message):
+    __slots__ = ("done", "copied", "present", "dead_letters", "erased", "errors", "last_error", "missed", "read", "total", "warnings")
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    COPIED_FIELD_NUMBER: _ClassVar[int]
+    PRESENT_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    ERASED_FIELD_NUMBER: _ClassVar[int]
+    ERRORS_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
+    MISSED_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    done: bool
+    copied: int
+    present: int
+    dead_letters: int
+    erased: int
+    errors: int
+    last_error: str
+    missed: int
+    read: int
+    total: int
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, done: bool = ..., copied: _Optional[int] = ..., present: _Optional[int] = ..., dead_letters: _Optional[int] = ..., erased: _Optional[int] = ..., errors: _Optional[int] = ..., last_error: _Optional[str] = ..., missed: _Optional[int] = ..., read: _Optional[int] = ..., total: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class GetRouteRequest(_message.Message):
     __slots__ = ("name",)
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -46,6 +46,11 @@ class RoutesStub(object):
                 request_serializer=holdfast_dot_v1_dot_routes__pb2.SeekRouteRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_routes__pb2.SeekRouteResponse.FromString,
                 _registered_method=True)
+        self.RepairRoute = channel.unary_unary(
+                '/holdfast.v1.Routes/RepairRoute',
+                request_serializer=holdfast_dot_v1_dot_routes__pb2.RepairRouteRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_routes__pb2.RepairRouteResponse.FromString,
+                _registered_method=True)
         self.GetRoute = channel.unary_unary(
                 '/holdfast.v1.Routes/GetRoute',
                 request_serializer=holdfast_dot_v1_dot_routes__pb2.GetRouteRequest.SerializeToString,
@@ -89,6 +94,14 @@ class RoutesServicer(object):
     def SeekRoute(self, request, context):
         """Moves a route, which then judges and copies all records from there on, also those that it has copied
         before. Requires feature level 5, and the grants of SetRoute.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RepairRoute(self, request, context):
+        """Copies the records that the route has passed, that match now, and that the target lacks. Each call works
+        for about a second; repeat it until `done`. Requires feature level 9, and the grants of SetRoute.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -140,6 +153,11 @@ def add_RoutesServicer_to_server(servicer, server):
                     servicer.SeekRoute,
                     request_deserializer=holdfast_dot_v1_dot_routes__pb2.SeekRouteRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_routes__pb2.SeekRouteResponse.SerializeToString,
+            ),
+            'RepairRoute': grpc.unary_unary_rpc_method_handler(
+                    servicer.RepairRoute,
+                    request_deserializer=holdfast_dot_v1_dot_routes__pb2.RepairRouteRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_routes__pb2.RepairRouteResponse.SerializeToString,
             ),
             'GetRoute': grpc.unary_unary_rpc_method_handler(
                     servicer.GetRoute,
@@ -223,6 +241,33 @@ class Routes(object):
             '/holdfast.v1.Routes/SeekRoute',
             holdfast_dot_v1_dot_routes__pb2.SeekRouteRequest.SerializeToString,
             holdfast_dot_v1_dot_routes__pb2.SeekRouteResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RepairRoute(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Routes/RepairRoute',
+            holdfast_dot_v1_dot_routes__pb2.RepairRouteRequest.SerializeToString,
+            holdfast_dot_v1_dot_routes__pb2.RepairRouteResponse.FromString,
             options,
             channel_credentials,
             insecure,

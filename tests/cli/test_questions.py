@@ -41,6 +41,7 @@ NUMBERS = {
     ),
     "restore": ("backup --data-dir restored", "gives up 4 offsets"),
     "route delete": ("copy", "skips 0 records that the route has not read"),
+    "route repair": ("copy --from earliest", "copies 0 records; 10 already in the target"),
     "route seek": ("copy --to earliest", "gives the route up to 10 records to read"),
     "route set": ("copy -t orders --to copies --where 'json.n > 5'", "it would skip 6 of the latest 10"),
     "topic delete": (

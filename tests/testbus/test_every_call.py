@@ -130,6 +130,7 @@ async def routes(test, bus):
     assert [(await bus.route("r")).name] == [route.name for route in await bus.routes()]
     assert [verdict.matches for verdict in await bus.explain_routes("t", b"x")] == [True]
     assert (await bus.test_route("t")).matches == 4
+    assert (await bus.repair_route("r", "earliest")).present == 4
     assert (await bus.seek_route("r", "latest")).lag == 0
     await bus.delete_route("r")
     assert (await bus.erase("copies", "nobody", dry_run=True)).records == 0

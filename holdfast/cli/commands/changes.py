@@ -40,15 +40,18 @@ def changes(
     To undo several changes of one object, begin with the newest.
     """
     found = session.call(lambda bus: bus.changes(name, limit=limit + 1, timeout=session.timeout))
+    from holdfast.operations.repair_advice import repairs_of
+
     shown = found[:limit]
+    repairs = session.call(lambda bus: repairs_of(bus, shown))
     return Result(
-        {"changes": [_as_dict(change) for change in shown]},
-        map(_lines, shown) if shown else Note(f"no changes{f' of {name}' if name else ''}{_EMPTY}"),
+        {"changes": list(map(_as_dict, shown, repairs))},
+        map(_lines, shown, repairs) if shown else Note(f"no changes{f' of {name}' if name else ''}{_EMPTY}"),
         notes=["there are older changes; a higher --limit shows them"] if found[limit:] else [],
     )
 
 
-def _lines(change: Change) -> Iterator[str]:
+def _lines(change: Change, repair: str) -> Iterator[str]:
     # An action such as "allow" or "erase" does not say what kind of object it names.
     kind = change.kind if change.name and change.kind not in change.action.split() else ""
     what = " ".join(filter(None, (change.action, kind and f"({kind})", change.name)))
@@ -57,9 +60,11 @@ def _lines(change: Change) -> Iterator[str]:
     yield from (f"  undo: {each}" for each in change.undo)
     if change.note:
         yield f"  {change.note}"
+    if repair:
+        yield f"  repair: {repair}"
 
 
-def _as_dict(change: Change) -> dict[str, Any]:
+def _as_dict(change: Change, repair: str) -> dict[str, Any]:
     positions = attributes(change, "former_position position")
     facts = attributes(change, "time who address action kind name before after details undo note offset")
-    return facts | {name: at and str(at) for name, at in positions.items()}
+    return facts | {"repair": repair or None} | {name: at and str(at) for name, at in positions.items()}

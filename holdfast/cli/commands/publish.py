@@ -208,12 +208,12 @@ def publish(
 
 def parse_header(text: str) -> tuple[str, bytes]:
     """Return the name and the value of a ``--header``."""
-    from holdfast.headers import REDRIVE, ROUTE
+    from holdfast.headers import LATE, REDRIVE, ROUTE
 
     name, equals, value = text.partition("=")
     if not name or not equals:
         raise typer.BadParameter(f"{text!r} is not NAME=VALUE.", param_hint="'--header'")
-    if name.startswith(REDRIVE) or name == ROUTE:
+    if name.startswith(REDRIVE) or name in (ROUTE, LATE):
         raise typer.BadParameter(f"{name!r}: this header is reserved for Holdfast.", param_hint="'--header'")
     return name, original_bytes(value)
 

@@ -12,15 +12,19 @@ from holdfast.cli.framework.arguments import ValuesCommand, original_bytes
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import TimeBasis, Topic, Yes
-from holdfast.cli.framework.times import parse_position
+from holdfast.cli.framework.times import parse_group_position, parse_position
 from holdfast.cli.output.printing import note, shown_time, text_or_base64
+from holdfast.cli.output.progress import ProgressBar
 from holdfast.cli.output.results import Result, Table
 from holdfast.text.plain_text import readable
+from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
     import holdfast
 
 app = typer.Typer(no_args_is_help=True, help="Copy the records that match a condition into another topic.")
+
+_LATE = ", which will follow newer records of their keys, with the header holdfast-late"
 
 Name = Annotated[str, typer.Argument(metavar="ROUTE", help="The name of the route.")]
 Where = Annotated[
@@ -98,9 +102,13 @@ def set_route(
     if effect := counting(session, lambda bus: of_route_filter(bus, name, condition or ""))():
         question = f"Change the filter of route {name}?"
         confirm(yes, "", question, "nothing was changed", count=lambda: effect, scripts_pass=True)
+    from holdfast.operations.repair_advice import advise_repair
     from holdfast.operations.route_commands import dropped_dead_letter, find_definition
 
-    former = None if dead_letter else session.call(lambda bus: find_definition(bus, name, session.timeout))
+    former = session.call(lambda bus: find_definition(bus, name, session.timeout))
+    advice = ""
+    if former is not None and (former.where or "").strip() != (condition or "").strip():
+        advice = session.call(lambda bus: advise_repair(bus, name))
     route = session.call(
         lambda bus: bus.set_route(
             name,
@@ -117,7 +125,7 @@ def set_route(
     )
     if warning := dropped_dead_letter(former, route):
         note(f"warning: {warning}")
-    return Result(route, _describe(route))
+    return Result(route, _describe(route), notes=[advice] if advice else [])
 
 
 @command(app, "describe")
@@ -170,9 +178,10 @@ def seek(
     time_basis: TimeBasis = "record",
     yes: Yes = False,
 ) -> None:
-    """Move a route's position, for example to rewind it after correcting its condition.
+    """Move a route's position.
 
-    The route copies all matches from there on, including those that it has copied before.
+    The route copies all matches from there on, including those that it has copied before. After
+    a wrong condition, use `holdfast route repair`.
     """
     position = parse_position(to, "--to")
     where = "every partition"
@@ -196,6 +205,53 @@ def seek(
             f"earlier dead letters stay in {route.dead_letter}; discard those whose records the route reads "
             "again, because a redrive would copy these records twice"
         )
+
+
+@command(app, "repair", timeout=30.0)
+def repair(
+    session: Session,
+    name: Name,
+    start: Annotated[
+        str,
+        typer.Option(
+            "--from",
+            metavar="POSITION",
+            help="Where the mistake began: earliest, an append time, a cut, a printed position or an offset.",
+        ),
+    ],
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only count the records.")] = False,
+    yes: Yes = False,
+) -> Result:
+    """Copy the matching records that a route's target lacks, and none twice.
+
+    Correct the route first. It is safe to interrupt or repeat the command.
+
+    Example: holdfast route repair big --from 2h
+    """
+    position = parse_group_position(start, "--from")
+
+    def run(*, counts: bool) -> holdfast.RouteRepair:
+        with ProgressBar("counting" if counts else "repairing") as bar:
+            return session.call(
+                lambda bus: bus.repair_route(
+                    name,
+                    position,
+                    dry_run=counts,
+                    on_progress=lambda found: bar.update(found.read, found.total),
+                    timeout=session.timeout,
+                )
+            )
+
+    def preview() -> str:
+        return "; ".join(_repair_lines(run(counts=True), "copies", _LATE))
+
+    if dry_run:
+        found = run(counts=True)
+        return Result(found, _repair_lines(found, "would copy", _LATE))
+    effect = f"this copies the records that the target of route {name} lacks"
+    confirm(yes, effect, f"Repair route {name}?", "nothing was copied", count=preview)
+    found = run(counts=False)
+    return Result(found, _repair_lines(found, "copied", ""))
 
 
 @command(app, "delete")
@@ -292,6 +348,18 @@ def _describe(route: holdfast.RouteInfo) -> list[str]:
         "error time": shown_time(route.last_error_at) if route.last_error_at else "",
     }
     return [f"{label:<13}{text}" for label, text in facts.items() if text]
+
+
+def _repair_lines(found: holdfast.RouteRepair, verb: str, warning: str) -> list[str]:
+    others = {
+        "already in the target, with the keys that they got then": found.present,
+        "left to `holdfast dead-letter redrive`": found.dead_letters,
+        "left out, because their keys were erased": found.erased,
+        "gone from the sources, at most": found.missed,
+        f"left out after an error, such as {found.last_error}": found.errors,
+    }
+    first = f"{verb} {counted(found.copied, 'record')}{warning if found.copied else ''}"
+    return [first, *(f"{count:,} {text}" for text, count in others.items() if count)]
 
 
 def _counts(route: holdfast.RouteInfo) -> str:

@@ -45,7 +45,7 @@ from holdfast.client.model.monitoring import Activity, StuckRecord, Summary
 from holdfast.client.model.positions import PositionInput, TimeBasis
 from holdfast.client.model.received import Nack, ReceivedList
 from holdfast.client.model.replays import ReplayInfo
-from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict
+from holdfast.client.model.routes import RouteInfo, RouteRepair, RouteTrial, RouteVerdict
 from holdfast.client.model.schemas import SchemaInfo, SchemaReport
 from holdfast.client.model.timers import Delayed, Missed, ScheduleInfo
 from holdfast.client.model.times import Duration, Milliseconds, Time
@@ -1015,6 +1015,35 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.repair_archive(report, backup, timeout=timeout))
 
+    def repair_route(
+        self,
+        name: str,
+        start: PositionInput | GroupPosition,
+        *,
+        dry_run: bool = False,
+        on_progress: Callable[[RouteRepair], None] | None = None,
+        timeout: Duration | None = None,
+    ) -> RouteRepair:
+        """Copy the records that a route has passed, that match now, and that its target lacks.
+
+        No record is copied twice, so it is safe to interrupt or repeat the call. The copies follow newer
+        records of their keys, and have ``record.is_late``.
+
+        Args:
+            start: "earliest", an append time, a cut, a printable position, or offsets of a single source.
+            dry_run: only count the records.
+            on_progress: gets the counts about once a second.
+            timeout: for each part of the repair, not for the whole.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+            FailedPreconditionError: the target cannot tell what it had, another call has repaired or changed
+                the route meanwhile, or the cluster's feature level is below 9.
+        """
+        return self._inner.run(
+            self._client.repair_route(name, start, dry_run=dry_run, on_progress=on_progress, timeout=timeout)
+        )
+
     def replace_broker(
         self, old: str, node_id: str, *, client: str, peer: str, timeout: Duration | None = None
     ) -> None:
@@ -1356,7 +1385,7 @@ class BlockingCalls:
         time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> RouteInfo:
-        """Move a route, for example back to the records that a wrong condition skipped.
+        """Move a route. To copy only what a wrong condition skipped, use ``repair_route``.
 
         The route evaluates all records from there on, so it copies earlier matches again. Records that a
         forward seek skips count as ``missed``.

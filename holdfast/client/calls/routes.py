@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.encoding import Value, to_value
@@ -18,11 +18,20 @@ from holdfast.client.model.inputs import (
     to_text,
 )
 from holdfast.client.model.positions import PositionInput, TimeBasis, to_position, with_basis
-from holdfast.client.model.routes import RouteInfo, RouteTrial, RouteVerdict, from_route, from_verdict
+from holdfast.client.model.routes import (
+    RouteInfo,
+    RouteRepair,
+    RouteTrial,
+    RouteVerdict,
+    from_repair,
+    from_route,
+    from_verdict,
+)
 from holdfast.client.model.times import Duration, Time, to_seconds, to_us
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.feature_level import check_position_level, check_route_level
 from holdfast.common.backoff import doubled
+from holdfast.common.group_position import GroupPosition, as_group_position
 from holdfast.common.time_window import missed_in_words
 from holdfast.conditions import Condition, KeyExpression
 from holdfast.errors import DeadlineExceededError, UnknownRouteError
@@ -101,7 +110,7 @@ class RouteCalls(Calls):
         time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> RouteInfo:
-        """Move a route, for example back to the records that a wrong condition skipped.
+        """Move a route. To copy only what a wrong condition skipped, use ``repair_route``.
 
         The route evaluates all records from there on, so it copies earlier matches again. Records that a
         forward seek skips count as ``missed``.
@@ -124,6 +133,51 @@ class RouteCalls(Calls):
         answer = await self._connected.call(Routes.SeekRoute, request, timeout)
         _log_warnings(name, answer.warnings)
         return _positioned(answer)
+
+    async def repair_route(
+        self,
+        name: str,
+        start: PositionInput | GroupPosition,
+        *,
+        dry_run: bool = False,
+        on_progress: Callable[[RouteRepair], None] | None = None,
+        timeout: Duration | None = None,
+    ) -> RouteRepair:
+        """Copy the records that a route has passed, that match now, and that its target lacks.
+
+        No record is copied twice, so it is safe to interrupt or repeat the call. The copies follow newer
+        records of their keys, and have ``record.is_late``.
+
+        Args:
+            start: "earliest", an append time, a cut, a printable position, or offsets of a single source.
+            dry_run: only count the records.
+            on_progress: gets the counts about once a second.
+            timeout: for each part of the repair, not for the whole.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+            FailedPreconditionError: the target cannot tell what it had, another call has repaired or changed
+                the route meanwhile, or the cluster's feature level is below 9.
+        """
+        request = pb.RepairRouteRequest(
+            name=to_text(name, "name"), dry_run=dry_run, repair_id=self._effects.producer_id()
+        )
+        if (position := as_group_position(start)) is not None:
+            request.position = str(position)
+        else:
+            request.start.CopyFrom(to_position(start, "start", self._effects.wall_us()))
+        # One attempt may have to wait for the archive, but must leave time for another after a failover.
+        try_seconds = to_seconds(timeout, self.options.timeout) / 2
+        while True:
+            answer = await self._connected.call(Routes.RepairRoute, request, timeout, try_seconds=try_seconds)
+            request.continues = True
+            if on_progress is not None:
+                on_progress(from_repair(answer))
+            if answer.done:
+                break
+        for warning in answer.warnings or ([missed_in_words(answer.missed)] if answer.missed else []):
+            logger.warning("route %s: %s", name, warning)
+        return from_repair(answer)
 
     async def route(self, name: str, *, timeout: Duration | None = None) -> RouteInfo:
         """Return a route's definition, state, lag and counts.

@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass
 
 from holdfast.errors import InvalidArgumentError
+from holdfast.text.positions import format_cut
 from holdfast.v1 import bus_pb2
 
 _TEXT = re.compile(r"cut:((?:[0-9a-f]{2}){1,32}):([0-9]{1,18})", re.IGNORECASE)
@@ -40,7 +41,7 @@ class Cut:
         return cls(found[1].lower(), int(found[2]))
 
     def __str__(self) -> str:
-        return f"cut:{self.history}:{self.index}"
+        return format_cut(self.history, self.index)
 
 
 def from_cut(message: bus_pb2.Cut) -> Cut:

@@ -12,7 +12,7 @@ from uuid import UUID
 from holdfast.common.django_types import is_lazy_text, is_model
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
-from holdfast.headers import REDRIVE, ROUTE
+from holdfast.headers import LATE, REDRIVE, ROUTE
 from holdfast.records import Headers
 
 logger = logging.getLogger(__name__)
@@ -137,7 +137,7 @@ def to_headers(headers: HeadersInput, extra: Headers | None = None) -> Headers |
             )
         name, value = pair
         _utf8(name, "headers")
-        if name.startswith(REDRIVE) or name == ROUTE:
+        if name.startswith(REDRIVE) or name in (ROUTE, LATE):
             continue
         found.append((name, to_key(value, "headers")))
     if extra:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from datetime import datetime
 from fnmatch import fnmatchcase
 from typing import Literal, TypeAlias
@@ -100,6 +100,31 @@ class RouteTrial:
 
 
 @dataclass(frozen=True, slots=True)
+class RouteRepair:
+    """Counts what a repair of a route has done, or what it would do.
+
+    Attributes:
+        copied: matching records that the target lacked.
+        present: matching records that the target had already.
+        dead_letters: records that are left to the redrive of their listed dead letters.
+        erased: matching records that stay away, because their keys were erased.
+        errors: records that cause an error. A repair makes no dead letters of them.
+        missed: up to this many records of the sources are gone from the start on.
+        read, total: the progress, in records of the sources and the target.
+    """
+
+    copied: int
+    present: int
+    dead_letters: int
+    erased: int
+    errors: int
+    last_error: str
+    missed: int
+    read: int
+    total: int
+
+
+@dataclass(frozen=True, slots=True)
 class RecordInRoute:
     """Says what one route did with a record.
 
@@ -138,6 +163,11 @@ def from_route(message: routes_pb2.Route) -> RouteInfo:
         last_error=counts.last_error,
         last_error_at=moment(message.last_error_at_us) if message.last_error_at_us else None,
     )
+
+
+def from_repair(message: routes_pb2.RepairRouteResponse) -> RouteRepair:
+    """Build the counts of a repair from its message."""
+    return RouteRepair(*(getattr(message, each.name) for each in fields(RouteRepair)))
 
 
 def from_verdict(each: routes_pb2.RouteVerdict) -> RouteVerdict:

@@ -18,7 +18,7 @@ from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, subscription_of
 from holdfast.client.model.times import Duration, from_us, moment
 from holdfast.common.redrives import is_copy, may_have_copies
 from holdfast.errors import FailedPreconditionError
-from holdfast.headers import route_origin
+from holdfast.headers import LATE, route_origin
 from holdfast.records import DecodedBatch, Headers
 
 if TYPE_CHECKING:
@@ -166,6 +166,11 @@ class Record(NamedTuple, Generic[Payload_co]):
         """Return the topic, partition and offset of the original if a route made this record, else None."""
         found = route_origin(self.headers)
         return None if found is None else found[1:]
+
+    @property
+    def is_late(self) -> bool:
+        """Tell whether a route's repair made this copy, which may then follow newer records of its key."""
+        return self.header(LATE) is not None
 
     def header(self, name: str) -> bytes | None:
         """Return the value of the first header with this name."""

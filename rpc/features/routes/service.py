@@ -7,6 +7,9 @@ from collections.abc import Sequence
 from functools import partial
 
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
+from holdfast.cluster.delivery.log import group_position
+from holdfast.cluster.delivery.log.cuts import Reached
+from holdfast.cluster.delivery.log.lookups import Lookups
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.names import check_name
@@ -21,14 +24,17 @@ from holdfast.cluster.state.route_view import (
     scan_routes,
     unknown_route,
 )
+from holdfast.common.group_position import GroupPosition
 from holdfast.conditions.budget import Evaluator
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.paging import visible_page
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.routes import may_read_sources, may_see, to_define
 from holdfast.rpc.access.rules import Free, on_topic
+from holdfast.rpc.features.routes.repairs import Repairs, Start
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid
+from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import partitions, topics
 from holdfast.v1 import bus_pb2, log_pb2
@@ -40,6 +46,10 @@ _DEFAULT_TRIED, _MAX_TRIED = 10_000, 1_000_000
 
 class RouteService(Service):
     """Serves all calls of ``holdfast.v1.Routes``."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._repairs = Repairs(node)
 
     @call(
         "Routes/SetRoute",
@@ -127,6 +137,36 @@ class RouteService(Service):
         return pb.SeekRouteResponse(
             route=self._describe_one(request.name), missed=window.missed, warnings=window.warnings
         )
+
+    @call(
+        "Routes/RepairRoute",
+        Free.SERVICE,
+        audit=lambda request: AuditEvent(
+            "repair route",
+            f"route:{request.name}",
+            {"from": request.position} if request.position else request.start,
+        ),
+        leader=True,
+    )
+    async def repair(
+        self, request: pb.RepairRouteRequest, timeout: float, event: AuditEvent
+    ) -> pb.RepairRouteResponse:
+        """Do the next part of a repair, and return its progress.
+
+        Raises:
+            UnknownRouteError: there is no route of this name.
+            FailedPreconditionError: the target cannot tell what it had, or another call has ended the repair.
+        """
+        route = await self._find(request.name, timeout)
+        if route is None:
+            raise unknown_route(request.name)
+        await self._policy.demand(to_define(route.name, route.definition))
+        if not request.repair_id:
+            raise invalid("repair_id", "repair_id is missing; choose a random number for each repair")
+        if bool(request.position) == bool(request.start.WhichOneof("position")):
+            raise invalid("start", "give either start or position")
+        resolve = partial(self._start_of_repair, route, request, timeout)
+        return await self._repairs.advance(request, route, resolve, event, timeout)
 
     @call(
         "Routes/DeleteRoute",
@@ -237,6 +277,26 @@ class RouteService(Service):
     async def _demand_target(self, route: StoredRoute) -> str:
         await self._policy.demand([Need("manage", "topic", route.definition.target)])
         return route.definition.target
+
+    async def _start_of_repair(
+        self, route: StoredRoute, request: pb.RepairRouteRequest, timeout: float
+    ) -> Start:
+        if not request.position:
+            start = request.start
+            if start.HasField("time_us"):
+                start = bus_pb2.Position(append_time_us=start.time_us)
+            starts, window = await self._resolve(route, start, "start", timeout)
+            return Start({(each.topic_id, each.partition): each.offset for each in starts}, window.missed)
+        position = GroupPosition.parse(request.position)
+        lookups: Lookups[Reached, bool] = Lookups()
+
+        def find() -> group_position.Resolved:
+            with self._store.read() as reader:
+                return group_position.resolve(reader, position, route.sources(topics.scan(reader)), lookups)
+
+        found = await self._bridge.read_repaired(find, timeout)
+        offsets = {(topic, n): at for topic, each in found.offsets.items() for n, at in enumerate(each)}
+        return Start(offsets, found.removed, found.warnings)
 
     async def _resolve(
         self, route: StoredRoute, start: bus_pb2.Position, field: str, timeout: float

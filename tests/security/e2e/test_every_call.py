@@ -208,6 +208,10 @@ CALLS: dict[str, Call] = {
         routes_pb2.SeekRouteRequest(name="r", to={"latest": True}),
         ("consume topic:in", "consume topic:orders.*", "manage topic:routed", "manage topic:failed"),
     ),
+    "Routes/RepairRoute": Call(
+        routes_pb2.RepairRouteRequest(name="r", start={"latest": True}, repair_id=1),
+        ("consume topic:in", "consume topic:orders.*", "manage topic:routed", "manage topic:failed"),
+    ),
     "Routes/DeleteRoute": Call(routes_pb2.DeleteRouteRequest(name="r"), ("manage topic:routed",)),
     "Replays/StartReplay": Call(
         replays_pb2.StartReplayRequest(name="fix", definition={"group": "g", "start": {"earliest": True}}),
