@@ -351,7 +351,7 @@ async def test_a_group_starts_at_an_append_time(http, bus, topic):
 async def test_a_subscription_starts_at_an_append_time(bus, topic):
     await bus.publish(topic, "late", timestamp=1)
     async with bus.subscribe(topic, topic, initial="-1h", time_basis="append") as records:
-        assert (await asyncio.wait_for(anext(records), 30)).value == b"late"
+        assert (await asyncio.wait_for(anext(aiter(records)), 30)).value == b"late"
 
 
 async def test_a_caller_that_leaves_stops_its_receive(http, bus, topic):
