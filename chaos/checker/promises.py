@@ -108,10 +108,10 @@ PROMISES: dict[str, str] = {
     "erase-stuck": "An erase that has begun finishes, whichever broker leads.",
     "vacuum-leftover": "A broker that says that it needs no vacuum holds no byte of an erased record.",
     # Routes.
-    "route-lost": "A route copies every match, and makes a dead letter of every record that fails.",
+    "route-lost": "A route or its repair copies every match. A record that fails becomes a dead letter.",
     "route-duplicate": "A route makes one copy or one dead letter of a record, and no second one.",
     "route-foreign": "A route copies only matches, unchanged but for the key that it computes.",
-    "route-order": "Copies of one key are in the order in which their originals were appended.",
+    "route-order": "Copies of one key are in the order of their originals, unless they are marked as late.",
     "route-counts": "A route's counts are those of its copies and its errors.",
     # Delayed records and schedules.
     "timer-early": "No delayed record and no tick is appended before it is due.",

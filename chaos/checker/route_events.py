@@ -26,11 +26,12 @@ class Original(msgspec.Struct, gc=False):
 
 
 class Copy(msgspec.Struct, gc=False):
-    """Holds a copy, with the original that it names."""
+    """Holds a copy, with the original that it names, and the id of the repair that made it, if any."""
 
     origin: Origin
     value: str
     key: str
+    repair: str = ""
 
 
 class RouteAtRest(msgspec.Struct, tag=True, gc=False):
@@ -40,6 +41,7 @@ class RouteAtRest(msgspec.Struct, tag=True, gc=False):
         copies: partition by partition, by offset.
         letters: the originals of its dead letters.
         counts: ``routed`` and ``errors`` as the brokers report them; None: they report none.
+        is_whole: False: the condition was wrong for a while, and no repair has succeeded since.
     """
 
     route: str
@@ -47,3 +49,4 @@ class RouteAtRest(msgspec.Struct, tag=True, gc=False):
     copies: list[Copy]
     letters: list[Origin] = []
     counts: tuple[int, int] | None = None
+    is_whole: bool = True

@@ -13,7 +13,9 @@ def check(view: View, findings: Findings) -> None:
     """Compare the output of each route with its sources."""
     for rest in view.of(RouteAtRest):
         originals = {each.origin: each for each in rest.originals}
-        _check_once(rest.route, originals, "copy", [copy.origin for copy in rest.copies], findings)
+        made = [copy.origin for copy in rest.copies]
+        due = originals if rest.is_whole else {each: originals[each] for each in made if each in originals}
+        _check_once(rest.route, due, "copy", made, findings)
         _check_once(rest.route, originals, "error", rest.letters, findings)
         _check_copies(rest, originals, findings)
         if rest.counts not in (None, found := (len(rest.copies), len(rest.letters))):
@@ -36,8 +38,9 @@ def _check_once(
 
 
 def _check_copies(rest: RouteAtRest, originals: dict[Origin, Original], findings: Findings) -> None:
-    last_rank: dict[str, int] = {}
-    last_offset: dict[tuple[str, str, int], int] = {}
+    # A repair's copies may follow newer ones. They must keep their order only among themselves.
+    last_rank: dict[tuple[str, str], int] = {}
+    last_offset: dict[tuple[tuple[str, str], str, int], int] = {}
     for copy in rest.copies:
         original = originals.get(copy.origin)
         if original is None:
@@ -45,8 +48,9 @@ def _check_copies(rest: RouteAtRest, originals: dict[Origin, Original], findings
         if (copy.value, copy.key) != (original.value, original.key):
             findings.add("route-foreign", f"route {rest.route} has changed {original} into {copy}")
         topic, partition, offset = copy.origin
-        is_late = bool(copy.key) and original.rank < last_rank.get(copy.key, original.rank)
-        if is_late or offset < last_offset.get((copy.key, topic, partition), offset):
+        lane = copy.repair, copy.key
+        is_late = bool(copy.key) and original.rank < last_rank.get(lane, original.rank)
+        if is_late or offset < last_offset.get((lane, topic, partition), offset):
             detail = f"route {rest.route} has copied {copy.origin} behind a later record of key {copy.key!r}"
             findings.add("route-order", detail)
-        last_rank[copy.key], last_offset[copy.key, topic, partition] = original.rank, offset
+        last_rank[lane], last_offset[lane, topic, partition] = original.rank, offset

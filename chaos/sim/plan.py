@@ -70,7 +70,13 @@ LATER_GUESTS: dict[str, float] = {
 }
 GUESTS |= LATER_GUESTS
 #: These guests come only to runs that begin at the latest feature level; see also ``with_guests``.
-LATEST_GUESTS: dict[str, float] = {"archive": 0.25, "rush": 0.2, "machines": 0.15, "deadly": 0.15}
+LATEST_GUESTS: dict[str, float] = {
+    "archive": 0.25,
+    "rush": 0.2,
+    "machines": 0.15,
+    "deadly": 0.15,
+    "repairs": 0.25,
+}
 #: The feature level that a guest needs. In a run with an upgrade, the guest begins when the level has risen.
 GUEST_LEVELS: dict[str, int] = {
     "filtered": FILTERS.level,

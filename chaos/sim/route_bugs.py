@@ -8,6 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from holdfast.chaos.sim.planting import Planted, replaced
+from holdfast.cluster.routing.census import Offsets
 from holdfast.cluster.routing.cursor import Cursor
 from holdfast.cluster.routing.draft import Draft
 from holdfast.cluster.routing.source import SourceBatch, Sources
@@ -66,4 +67,9 @@ PLANTED = (
     Planted("route_by_partition", "a route reads one partition after the other", _by_partition),
     Planted("route_copies_errors", "a route copies records whose condition fails", _copies_errors),
     Planted("route_counts_retries", "a route counts the records of a refused step", _counts_retries),
+    Planted(
+        "repair_ignores_target",
+        "a repair copies the records that the target has",
+        lambda: replaced(Offsets, "add", lambda self, offset: None),
+    ),
 )

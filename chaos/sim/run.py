@@ -273,7 +273,7 @@ class Run:
         self.history.events.extend(read_replicas(cluster))
         if "gatekeepers" in self.plan.guests:
             self.history.events.extend(read_access(cluster))
-        if "routes" in self.plan.guests:
+        if {"routes", "repairs"} & set(self.plan.guests):
             self.history.events.extend(read_routes(cluster))
         if "erasers" in self.plan.guests:
             read_erasures(cluster, self.history)
@@ -329,7 +329,7 @@ class Run:
             )
             return
         self._scrub()
-        if "routes" in self.plan.guests:
+        if {"routes", "repairs"} & set(self.plan.guests):
             # The checker reports what a route that stays behind has not copied.
             cluster.run_until(lambda: routes_have_caught_up(cluster), _PROGRESS_S)
         if "erasers" in self.plan.guests:

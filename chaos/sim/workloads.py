@@ -27,7 +27,7 @@ from holdfast.chaos.sim.poisoned import Deadly, Poisoned, Risky, Victim
 from holdfast.chaos.sim.publishers import Publisher, Straggler
 from holdfast.chaos.sim.readers import Admin, Replayer
 from holdfast.chaos.sim.replays import replay_actors
-from holdfast.chaos.sim.routing import RouteKeeper
+from holdfast.chaos.sim.routing import Repairer, RouteKeeper
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.tenants import Shared
 from holdfast.chaos.sim.timers import Delayer
@@ -87,6 +87,7 @@ _PROGRAMS: dict[str, Callable[[Front, History], list[Actor]]] = {
     "timers": lambda front, history: [Delayer(front, history, name) for name in ("l1", "l2")],
     "replays": replay_actors,
     "archive": lambda front, history: [Archiver(front, history, "archiver")],
+    "repairs": lambda front, history: [Repairer(front, history, f"mender{n}", owns=not n) for n in range(2)],
 }
 #: Guests begin in this order. Another order would change what the saved plans do.
 _ORDER = tuple(dict.fromkeys(("keyed", *_WORKS, *_PROGRAMS)))

@@ -333,6 +333,30 @@ class Shop(RuleBasedStateMachine):
         if route := self.model.routes.get(name):
             await self._seek(route, route.sources, window, partial(self.bus.seek_route, name))
 
+    @step(
+        name=one_of("gather", "gather", "replicate"),
+        where=conditions,
+        to=one_of(0, 1),
+        cut=one_of(None, 1, 2),
+    )
+    async def repair_route(self, name, where="", to=0, cut=None):
+        """Let the routes catch up, give one another condition or target, and repair it."""
+        await self._run_routes()
+        await self._set_route(name, where, to)
+        route, (window, start, _) = self.model.routes[name], self._window("cut", cut)
+        try:
+            preview = await self.bus.repair_route(name, start, dry_run=True)
+        except OffsetOutOfRangeError:
+            self._check_report(True, route.sources, window)
+        except FailedPreconditionError:
+            has_lost = any(each.trimmed or each.removed == "lost" for each in self.model.log(route.to))
+            assert route.to in COMPACTED or has_lost, "a repair refuses a whole target"
+        else:
+            assert route.to not in COMPACTED, "a repair takes a compacted target"
+            copied = (await self.bus.repair_route(name, start)).copied
+            assert preview.copied == copied == self.model.repair(route, window), "the count of a repair"
+            await self._run_routes()
+
     @step(needs=lambda self: self.model.listed(*TOPICS), keys=one_of("abc", "a", "bc"))
     async def redrive(self, keys="abc"):
         await self._redrive(keys)

@@ -159,6 +159,8 @@ class Model:
         self.topics = {name: [] for name in TOPICS}
         self.groups, self.routes, self.letters = {}, {}, []
         self.index = 0
+        #: The topics, the key and the index of each erase.
+        self.erasures = []
         #: The topics that enforce the schema of ``is_valid``.
         self.enforcing = set()
 
@@ -191,6 +193,7 @@ class Model:
 
     def erase(self, topics, key):
         """Remove a key from some topics, and return the number of removed records."""
+        self.erasures.append((topics, key, self.index))
         # The tombstone of an earlier erase stays, because an open table may still need it.
         found = [each for each in self.stored(*topics) if each.key == key and each.event]
         for record in found:
@@ -367,6 +370,33 @@ class Model:
                     self._give_up(route, record, ROUTE_LETTERS)
                 else:
                     route.put(record, verdict)
+
+    def lacking(self, route, window):
+        """Return what a repair copies: passed, matching, and neither copied, listed nor erased."""
+        letters = [letter.record for letter in self.listed(*LETTERS) if letter.owner == route.name]
+        accounted = [each.original for each in (*self.stored(route.to), *letters)]
+        return [
+            record
+            for record in self.stored(*route.sources)
+            if record in window
+            and route.states[record] != "waiting"
+            and not route.skips(record)
+            and route.verdict(record) == "match"
+            and self.accepts(route.to, record.value)
+            and record not in accounted
+            and not any(
+                route.to in of and record.key == key and record.index < at for of, key, at in self.erasures
+            )
+        ]
+
+    def repair(self, route, window):
+        """Repair a route, and return the number of copies."""
+        lacking = self.lacking(route, window)
+        vanished = [each.original for each in self.log(route.to) if each.removed not in ("", "erased")]
+        assert not set(lacking) & set(vanished), "a repair does not refuse, although copies have vanished"
+        for record in lacking:
+            self._copy(route, record)
+        return len(lacking)
 
     def review(self, group, rejected=""):
         """Return what a group of dead letters delivers to a member that rejects some keys."""

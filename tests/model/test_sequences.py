@@ -199,3 +199,14 @@ def test_a_pattern_skips_dead_letters_of_dead_letters():
         shop.restart()
         shop.consume("join", {"a": "reject"}, records=[("a", LARGE, 1)])
         shop.review()
+
+
+def test_a_repair_leaves_out_copies_listed_letters_and_erased_keys():
+    orders = [("a", SMALL, 1), ("b", LARGE, 1), ("b", TEXT, 1), ("c", SMALL, 1)]
+    with started(route_where=ABOVE_FIVE, orders=orders) as shop:
+        shop.run_routes()
+        shop.erase(["ledger"], "c")
+        shop.repair_route("gather")
+        assert [each.key for each in shop.model.stored("ledger")] == ["b", "a"]
+        shop.redrive()
+        shop.repair_route("gather")

@@ -94,10 +94,14 @@ def merged(*reads: str) -> list[Event]:
     ]
 
 
-def routed(*partitions: int, counts: tuple[int, int] | None = None) -> list[Event]:
+def routed(*partitions: int, counts: tuple[int, int] | None = None, repair: str = "") -> list[Event]:
     """Return a route that has copied these partitions' records. Those of 0 and 1 match, and 0 came first."""
     originals = [Original(("t", at, 0), at, "v", "k", "copy" if at < 2 else "skip") for at in range(3)]
-    return [RouteAtRest("r", originals, [Copy(("t", at, 0), "v", "k") for at in partitions], counts=counts)]
+    return [
+        RouteAtRest(
+            "r", originals, [Copy(("t", at, 0), "v", "k", repair) for at in partitions], counts=counts
+        )
+    ]
 
 
 def replayed(*offsets: int, handled: int = 2, at: float = 100.0, **changes) -> list[Event]:
@@ -152,6 +156,7 @@ HISTORIES: dict[str, tuple[str, list[Event]]] = {
     "a match with two copies": ("route-duplicate", routed(0, 1, 1)),
     "a copy of a record that does not match": ("route-foreign", routed(0, 1, 2)),
     "a copy passes an earlier one of its key": ("route-order", routed(1, 0)),
+    "a repair breaks the order of its own copies": ("route-order", routed(1, 0, repair="a")),
     "a route counts a copy too many": ("route-counts", routed(0, 1, counts=(3, 0))),
     "a token that nobody gave": ("access-returned", [held("n1", "t")]),
     "a revoked token is back": ("access-returned", [given("t"), taken("t"), held("n1", "t")]),

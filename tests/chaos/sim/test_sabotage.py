@@ -126,6 +126,7 @@ WANTED: dict[str, set[str]] = {
         "route_by_partition",
         "route_copies_errors",
         "route_counts_retries",
+        "repair_ignores_target",
     },
     "a broker has too much to do": {"unbounded_queue", "heartbeat_behind_entries"},
     "calls of programs without a stream": {"other_records", "late_ack_unstored", "lease_not_restored"},
