@@ -11,6 +11,7 @@ from holdfast.cluster.state.flow_checks import check_flow_room, check_partitions
 from holdfast.cluster.state.group_view import group_message, stored, unknown_group
 from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.seek import note_restart, notes_first_position
+from holdfast.common.feature_levels import RECEIVED_REPLAYS
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, StaleGroupError, UnavailableError
 from holdfast.storage import flows, groups, members, partitions, topics
 from holdfast.storage.groups import CommittedOffset, GroupRow
@@ -74,7 +75,9 @@ def hold(context: EntryContext, op: log_pb2.HoldOp) -> log_pb2.OpResult:
     Raises:
         UnavailableError: the member has left the group.
     """
-    row = members.read(context.w, check_group_name(op.group), check_member_id(op.member, field="member"))
+    if context.level < RECEIVED_REPLAYS.level or not replay_of(op.group):
+        check_group_name(op.group)
+    row = members.read(context.w, op.group, check_member_id(op.member, field="member"))
     if row is None:
         raise UnavailableError(f"member {op.member!r} has left group {op.group!r}; retry")
     lease = op.lease.SerializeToString(deterministic=True) if op.lease.records else b""

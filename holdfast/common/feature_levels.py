@@ -125,6 +125,7 @@ ANY_LETTER_LIMIT = Feature(9, "a dead-letter topic with a small size limit needs
 FORMER_VALUES = Feature(9, "former values in the audit trail need")
 #: A dead letter says that it was made of a dead letter, and groups skip and count it behind a pattern.
 NESTED_LETTERS = Feature(9, "skipping dead letters of dead letters needs")
+RECEIVED_REPLAYS = Feature(9, "named replays for callers of Receive need", "takes_replays")
 SPREAD_MERGES = Feature(9, "spreading merged transactions needs")
 PROTECTION = Feature(9, "protected topics need", "limits.protected", (False,))
 WORKER_OPTIONS = Feature(9, "remembering the options that workers have set needs", harmless=(True,))

@@ -352,7 +352,10 @@ def of_replays(replays: Sequence[ReplayInfo], now: datetime) -> Iterator[Finding
         is_old = (now - replay.started_at).total_seconds() >= BEHIND_SECONDS
         if is_old and replay.state == "running" and not replay.members:
             title = f"No worker of group {replay.group} accepts replay {replay.name}"
-            advice = "Start a worker whose handler has on_replay=, or cancel the replay."
+            advice = (
+                "Start a worker whose handler has on_replay=, call Receive with takes_replays, "
+                "or cancel the replay."
+            )
             yield Finding("replay_waits", "warn", title, advice, page, listing)
 
 

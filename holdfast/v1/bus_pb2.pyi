@@ -846,32 +846,36 @@ class AckRefused(_message.Message):
     def __init__(self, range: _Optional[_Union[AckRange, _Mapping]] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class ReceiveRequest(_message.Message):
-    __slots__ = ("group", "max_records", "wait_ms", "definition", "request_id", "settle")
+    __slots__ = ("group", "max_records", "wait_ms", "definition", "request_id", "settle", "takes_replays")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MAX_RECORDS_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     SETTLE_FIELD_NUMBER: _ClassVar[int]
+    TAKES_REPLAYS_FIELD_NUMBER: _ClassVar[int]
     group: str
     max_records: int
     wait_ms: int
     definition: GroupDefinition
     request_id: str
     settle: SettleRequest
-    def __init__(self, group: _Optional[str] = ..., max_records: _Optional[int] = ..., wait_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., request_id: _Optional[str] = ..., settle: _Optional[_Union[SettleRequest, _Mapping]] = ...) -> None: ...
+    takes_replays: bool
+    def __init__(self, group: _Optional[str] = ..., max_records: _Optional[int] = ..., wait_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., request_id: _Optional[str] = ..., settle: _Optional[_Union[SettleRequest, _Mapping]] = ..., takes_replays: bool = ...) -> None: ...
 
 class ReceiveResponse(_message.Message):
-    __slots__ = ("records", "ack_timeout_ms", "notice", "settled")
+    __slots__ = ("records", "ack_timeout_ms", "notice", "settled", "replay")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     ACK_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     NOTICE_FIELD_NUMBER: _ClassVar[int]
     SETTLED_FIELD_NUMBER: _ClassVar[int]
+    REPLAY_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[ReceivedRecord]
     ack_timeout_ms: int
     notice: Notice
     settled: SettleResponse
-    def __init__(self, records: _Optional[_Iterable[_Union[ReceivedRecord, _Mapping]]] = ..., ack_timeout_ms: _Optional[int] = ..., notice: _Optional[_Union[Notice, _Mapping]] = ..., settled: _Optional[_Union[SettleResponse, _Mapping]] = ...) -> None: ...
+    replay: str
+    def __init__(self, records: _Optional[_Iterable[_Union[ReceivedRecord, _Mapping]]] = ..., ack_timeout_ms: _Optional[int] = ..., notice: _Optional[_Union[Notice, _Mapping]] = ..., settled: _Optional[_Union[SettleResponse, _Mapping]] = ..., replay: _Optional[str] = ...) -> None: ...
 
 class ReceivedRecord(_message.Message):
     __slots__ = ("record", "token")

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class ReplaysStub(object):
-    """From feature level 4 on. Only members that set `SubscribeStart.takes_replays` learn of a replay, and
+    """From feature level 4 on. Only members and calls that set `takes_replays` learn of a replay, and
     they get its records on a second stream. Changes require `manage` on the group, and reading requires any
     grant for it.
     """
@@ -70,7 +70,7 @@ class ReplaysStub(object):
 
 
 class ReplaysServicer(object):
-    """From feature level 4 on. Only members that set `SubscribeStart.takes_replays` learn of a replay, and
+    """From feature level 4 on. Only members and calls that set `takes_replays` learn of a replay, and
     they get its records on a second stream. Changes require `manage` on the group, and reading requires any
     grant for it.
     """
@@ -157,7 +157,7 @@ def add_ReplaysServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Replays(object):
-    """From feature level 4 on. Only members that set `SubscribeStart.takes_replays` learn of a replay, and
+    """From feature level 4 on. Only members and calls that set `takes_replays` learn of a replay, and
     they get its records on a second stream. Changes require `manage` on the group, and reading requires any
     grant for it.
     """

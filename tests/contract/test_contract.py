@@ -367,3 +367,36 @@ def test_a_seek_repeats_the_records_in_order_although_one_is_being_handled(world
     # A response of Receive has the later records of a partition, and nothing tells its caller of the seek.
     goes_on = world.way in ("receive", "http") and world.ordering == "partition"
     assert world.values() == ["a0", "a1", *["a2"] * goes_on, "a0", "a1", "a2"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("way", ["handler", "receive", "http", "testbus"])
+def test_a_named_replay_reaches_only_workers_that_ask_and_outlasts_the_leader(cluster):
+    async def fail_once(call):
+        await cluster.sleep(0.05)
+        if (call.value, call.attempt, call.replay) == ("b1", 1, "fix"):
+            raise ValueError("not yet")
+
+    cluster.define()
+    cluster.publish(*VERSIONS)
+    cluster.handle = fail_once
+    cluster.start()
+    cluster.drain()
+    assert {call.replay for call in cluster.calls} == {None}
+    cluster.calls.clear()
+    cluster.do(lambda bus: bus.start_replay("fix", "g", start="earliest", rate=10))
+    cluster.wait(2)
+    assert cluster.calls == []
+
+    cluster.takes_replays = True
+    asking = {cluster.start(), cluster.start()}
+    cluster.until(lambda: "a3" in cluster.values())
+    cluster.change_leader("crash")
+    for _ in range(30):
+        cluster.wait(1)
+        if (info := cluster.do(lambda bus: bus.replay_info("fix"))).state == "done":
+            break
+    assert (info.state, info.handled) == ("done", len(VERSIONS))
+    assert all(call.replay == "fix" and call.worker in asking for call in cluster.calls)
+    assert ("b1", 2) in cluster.attempts()
+    assert_each_key_ends_in_order(cluster)

@@ -28,6 +28,7 @@ class Call(NamedTuple):
     attempt: int
     worker: Worker
     at: float
+    replay: str | None
 
 
 class Worker:
@@ -39,28 +40,28 @@ class Worker:
         self.options = {"ordering": world.ordering, "ack_timeout": world.ack_timeout}
         self.definition = GroupDefinition(topics=["t"], **self.options)
 
-    async def call(self, value, attempt):
-        call = Call(value, attempt, self, self.world.now)
+    async def call(self, value, attempt, replay=None):
+        call = Call(value, attempt, self, self.world.now, replay)
         self.world.calls.append(call)
         await self.world.handle(call)
 
-    async def outcome(self, value, attempt):
+    async def outcome(self, value, attempt, replay=None):
         """Return None for a handled record, or else the kind and the error of its nack."""
         try:
-            await self.call(value, attempt)
+            await self.call(value, attempt, replay)
         except RejectRecord as error:
             return "reject", str(error)
         except ValueError as error:
             return "retry", str(error)
         return None
 
-    async def outcomes(self, records):
+    async def outcomes(self, records, replay):
         """Handle a response of ``Receive`` as the manual says, and return its acks and nacks."""
         acks, nacks, failed = [], [], set()
         for token, partition, value, attempt in records:
             if partition in failed:
                 continue
-            if nack := await self.outcome(value, attempt):
+            if nack := await self.outcome(value, attempt, replay):
                 nacks.append((token, *nack))
                 failed |= {partition} if self.world.ordering == "partition" else set()
             else:
@@ -68,9 +69,9 @@ class Worker:
         return acks, nacks
 
     def handler(self):
-        @subscriber("t", group="g", **self.options)
+        @subscriber("t", group="g", on_replay="run" if self.world.takes_replays else None, **self.options)
         async def handle(record: Record):
-            await self.call(record.value.decode(), record.attempt)
+            await self.call(record.value.decode(), record.attempt, record.replay)
 
         return handle
 
@@ -93,20 +94,30 @@ class Worker:
         acks, nacks = [], []
         while True:
             failed = [Nack(token, error, kind) for token, kind, error in nacks]
-            got = await bus.receive("g", 10, wait=5, definition=self.definition, acks=acks, nacks=failed)
+            got = await bus.receive(
+                "g",
+                10,
+                wait=5,
+                definition=self.definition,
+                acks=acks,
+                nacks=failed,
+                takes_replays=self.world.takes_replays,
+            )
             acks, nacks = await self.outcomes(
-                (it.token, it.record.partition, it.record.value.decode(), it.record.attempt) for it in got
+                ((it.token, it.record.partition, it.record.value.decode(), it.record.attempt) for it in got),
+                got[0].record.replay if got else None,
             )
 
     async def run_http(self, bus):
         transport = httpx.ASGITransport(create_app(Settings(endpoints=[]), lambda token: bus))
         http = httpx.AsyncClient(transport=transport, base_url="http://localhost")
         body = {"max_records": 10, "wait": 5, "definition": {"topics": ["t"], **self.options}}
+        body["takes_replays"] = self.world.takes_replays
         while True:
-            response = await http.post("/v1/groups/g/receive", json=body)
+            got = (await http.post("/v1/groups/g/receive", json=body)).raise_for_status().json()
             acks, nacks = await self.outcomes(
-                (it["token"], it["partition"], it["value"], it["attempt"])
-                for it in response.raise_for_status().json()["records"]
+                ((it["token"], it["partition"], it["value"], it["attempt"]) for it in got["records"]),
+                got.get("replay"),
             )
             body["acks"] = acks
             body["nacks"] = [{"token": token, "kind": kind, "error": error} for token, kind, error in nacks]
@@ -118,6 +129,8 @@ class Harness:
     def __init__(self, way, ordering):
         self.way, self.ordering = way, ordering
         self.calls = []
+        #: Workers that start from now on ask for the records of named replays.
+        self.takes_replays = False
         self.handle = lambda call: self.sleep(0)
         self._crashed = []
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from holdfast.rpc.services.consume.receive import ReceiveService
-from holdfast.rpc.services.consume.receivers import Receivers
+from holdfast.rpc.services.consume.receive_call import ReceiveCall
 from holdfast.v1 import bus_pb2
 from tests.support.rpc_fakes import make_engine, make_node
 
@@ -20,11 +20,11 @@ async def test_a_call_that_waits_for_its_grant_leases_from_receivers_that_are_ke
             waiting.set()
             await granted.wait()
 
-    async def receive(receivers, request, until, access):
-        used[request.group] = receivers
+    async def run(call, until, replays):
+        used[call._request.group] = call._live
 
     node.policy.required, node.policy.demand = True, demand
-    monkeypatch.setattr(Receivers, "receive", receive)
+    monkeypatch.setattr(ReceiveCall, "run", run)
     late = asyncio.create_task(service.receive(bus_pb2.ReceiveRequest(group="late"), 5))
     await waiting.wait()
     await service.receive(bus_pb2.ReceiveRequest(group="other"), 5)

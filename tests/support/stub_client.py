@@ -67,8 +67,11 @@ def publish(bus):
         say(f"published {value.decode()}")
 
 
-def handle(record):
+def handle(record, replay):
     value = record.value.decode()
+    if replay:
+        say(f"replayed {value} {replay}")
+        return
     _, milliseconds, failures = map(int, value.split(":"))
     say(f"started {value} {record.attempts}")
     time.sleep(milliseconds / 1000)
@@ -78,7 +81,7 @@ def handle(record):
 
 
 def handle_all(bus, pool, response):
-    runs = {each.token: pool.submit(handle, each.record) for each in response.records}
+    runs = {each.token: pool.submit(handle, each.record, response.replay) for each in response.records}
     if "early-ack" in MISTAKES:
         return bus_pb2.SettleRequest(acks=runs)
     lease = response.ack_timeout_ms
@@ -102,6 +105,7 @@ def consume(bus, stopping):
                 wait_ms=1000,
                 request_id="" if "no-request-id" in MISTAKES else uuid.uuid4().hex,
                 settle=outcomes,
+                takes_replays=True,
             )
             outcomes = handle_all(bus, pool, bus.call("Receive", request))
     if "no-last-settle" not in MISTAKES:

@@ -74,6 +74,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--command", required=True, type=_words, help="the program and its arguments; no shell runs them")
     add("--secure", action="store_true", help="require TLS and a token")
     add("--balancer", action="store_true", help="put one TCP load balancer in front of the brokers")
+    add("--replays", action="store_true", help="also start a named replay, which the program must ask for")
     add("--max-pause", type=_seconds, default=10.0, metavar="SECONDS", help="the longest pause (default: 10)")
     add(
         "--patience",

@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 
+#: The drill gives its named replay this name.
+REPLAY = "again"
+
 
 class ProgramError(Exception):
     """The program ended, stood still or broke the contract, so the drill cannot go on."""
@@ -64,11 +67,15 @@ class History:
     Attributes:
         records: by value, in the order in which the program was given them.
         stored: the keys and values in the topic at the end. Those of one key are in the topic's order.
+        to_replay: the values that the named replay covers, or None if the drill has started no replay.
+        replayed: the values that the program got from the replay, in that order.
         exit_status: of the copy that got SIGTERM, or None if that copy did not end.
     """
 
     records: dict[str, Record] = field(default_factory=dict)
     stored: list[tuple[str, str]] = field(default_factory=list)
+    to_replay: list[str] | None = None
+    replayed: list[str] = field(default_factory=list)
     exit_status: int | None = None
 
     def add(self, key: str, step: Step, now: float, milliseconds: int = 0, failures: int = 0) -> Record:
@@ -95,6 +102,10 @@ class History:
                 if not runs:
                     raise ProgramError(f"printed 'finished {value}' without 'started {value} ATTEMPTS'")
                 runs[-1].finished = now
+            case ["replayed", value, name] if value in self.records and self.to_replay is not None:
+                if name != REPLAY:
+                    raise ProgramError(f"printed {line.strip()[:200]!r}, but the replay's name is {REPLAY!r}")
+                self.replayed.append(value)
             case _:
                 raise ProgramError(
                     f"printed {line.strip()[:200]!r}. It may print only 'published VALUE', 'started VALUE "
@@ -115,4 +126,9 @@ class History:
                     f"it did not print 'finished {record.value}'. Check that it acks each success, nacks "
                     "each failure, and retries a failed Receive on another connection"
                 )
+        if self.to_replay and not self.replayed:
+            return (
+                "it printed no line 'replayed VALUE NAME'. Check that it sets takes_replays in each Receive, "
+                "and reads the response's field replay"
+            )
         return "it did not ack the records that it had finished"

@@ -42,6 +42,8 @@ def judge(history: History, max_pause: float) -> list[Verdict]:
         "longest pause": _pause(history, max_pause),
         "clean stop": _stop(history),
     }
+    if history.to_replay is not None:
+        checks["named replay"] = _replay(history, history.to_replay)
     return [Verdict(name, *found) for name, found in checks.items()]
 
 
@@ -118,6 +120,30 @@ def _attempts(history: History) -> tuple[str, str]:
             )
     repeated = sum(len(each.runs) > 1 for each in records if each.step.is_fault)
     return f"exact without faults; records that ran again during faults: {repeated}", ""
+
+
+def _replay(history: History, covered: list[str]) -> tuple[str, str]:
+    records = history.records
+    if missing := [records[value] for value in covered if value not in history.replayed]:
+        return (
+            f"the program did not report {_name(missing)} as replayed",
+            "the program acks replayed records without handling them, or ignores the response's field replay",
+        )
+    if live := [records[value] for value in history.replayed if value not in covered]:
+        return (
+            f"the program reported the live {_name(live)} as replayed",
+            "the program keeps the field replay of an earlier response",
+        )
+    latest: dict[str, int] = {}
+    for value in dict.fromkeys(history.replayed):
+        record, place = records[value], covered.index(value)
+        if place < latest.get(record.key, 0):
+            return (
+                f"{_name([record])} was replayed after a later record of the same key",
+                "the program acks a replayed record before its handler has ended",
+            )
+        latest[record.key] = place
+    return f"all {len(covered)} records were replayed in order", ""
 
 
 def _pause(history: History, limit: float) -> tuple[str, str]:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import holdfast
 from holdfast.chaos.drills.clients.gateway import Gateway
-from holdfast.chaos.drills.clients.history import History, ProgramError, Record, Step
+from holdfast.chaos.drills.clients.history import REPLAY, History, ProgramError, Record, Step
 from holdfast.chaos.drills.clients.judge import LEASE_SECONDS, pauses
 from holdfast.chaos.drills.clients.program import Copies
 from holdfast.chaos.drills.progress import Progress
@@ -29,6 +29,8 @@ _LONGEST_LEASE_SECONDS = 86_400.0
 #: So many records make a client that takes the brokers in turn call each of them.
 _RECORDS_OF_STEP = 4
 _TICK_SECONDS = 0.1
+#: At this rate, the named replay is still running when the leader dies.
+_REPLAY_RATE = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +40,7 @@ class Options:
     command: Sequence[str]
     secure: bool
     balancer: bool
+    replays: bool
     max_pause: float
     patience: float
 
@@ -98,10 +101,7 @@ class _Drill:
             await self._freeze(Step.FREEZE_FOLLOWER, follower)
         await self._freeze(Step.FREEZE_LEADER, await self._leader())
         await self._lose_answers()
-        self._begin(Step.KILL_LEADER)
-        self._cluster.brokers[await self._leader()].kill()
-        await self._serve()
-        await self._drain()
+        await self._kill_leader()
 
         self._begin(Step.UPDATE)
         await self._define_group(LEASE_SECONDS)
@@ -167,6 +167,27 @@ class _Drill:
         await self._drain()
         await self._define_group(_FAULT_LEASE_SECONDS)
 
+    async def _kill_leader(self) -> None:
+        self._begin(Step.KILL_LEADER)
+        leader = self._cluster.brokers[await self._leader()]
+        if self._options.replays:
+            await self._start_replay()
+        leader.kill()
+        await self._serve()
+        await self._drain()
+        if self._options.replays:
+            async for _ in self._ticks():
+                if (await self._bus.replay_info(REPLAY)).state == "done":
+                    break
+
+    async def _start_replay(self) -> None:
+        """Replay all records so far, and wait until the program has got the first one."""
+        self.history.to_replay = list(self.history.records)
+        await self._bus.start_replay(REPLAY, _GROUP, start="earliest", rate=_REPLAY_RATE)
+        async for _ in self._ticks():
+            if self.history.replayed:
+                return
+
     async def _fail(self) -> None:
         self._begin(Step.FAIL)
         for key, milliseconds, failures in zip(_KEYS, (0, 0, 800), (1, 2, 0), strict=False):
@@ -219,7 +240,9 @@ class _Drill:
         """Yield regularly while the program runs and finishes new records."""
         records = self.history.records.values()
         progress = Progress(self._options.patience)
-        while not progress.has_stalled(sum(each.finished is not None for each in records)):
+        while not progress.has_stalled(
+            sum(each.finished is not None for each in records) + len(set(self.history.replayed))
+        ):
             self.copies.check()
             yield
             await asyncio.sleep(_TICK_SECONDS)

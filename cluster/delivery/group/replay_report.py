@@ -81,10 +81,13 @@ def _reasons(
         if members.ids(reader, replay.group):
             reasons.append(
                 f"no worker of group {replay.group} has joined the replay: a handler gets replayed records "
-                'only with on_replay=, such as on_replay="run"'
+                'only with on_replay=, such as on_replay="run", and a call of Receive only with takes_replays'
             )
         else:
-            reasons.append(f"group {replay.group} has no workers: start one whose handler has on_replay=")
+            reasons.append(
+                f"group {replay.group} has no workers: start one whose handler has on_replay=, or call "
+                "Receive with takes_replays"
+            )
     if found.retrying:
         reasons.append(
             f"records that wait for a retry or are parked: {found.retrying} "

@@ -22,7 +22,7 @@ from holdfast.cluster.delivery.partition.rates import MOST_RATED, NO_RATE, Rate,
 WHOLE = 0
 UNLIMITED = 1 << 62
 #: For each replayed record, this many live records go first.
-_LIVE_PER_REPLAYED = 9
+LIVE_PER_REPLAYED = 9
 #: A claimant loses its turn if it does not fetch within this many seconds.
 _TURN_SECONDS = 0.05
 #: After a retry has held a slot, first attempts have priority for at most this many seconds.
@@ -167,9 +167,7 @@ class Limiter:
         if self.rate.interval:
             self._history.spend(account, self.rate, self.now, firsts + retries)
         if self._replays:
-            self._count_share(
-                account, (firsts + retries) * (-_LIVE_PER_REPLAYED if claimant.is_replay else 1)
-            )
+            self._count_share(account, (firsts + retries) * (-LIVE_PER_REPLAYED if claimant.is_replay else 1))
         if retries or claimant in self._retried:
             self._count_retries(self._retried.setdefault(claimant, {}), account, firsts, retries)
 
@@ -246,7 +244,7 @@ class Limiter:
         if waiting and self.has_slot(account) and self._ready_at(account) <= self.now:
             self._turns.pop(account, None)
             turn, left = _Turn(self.now + _TURN_SECONDS), self.free(account)
-            is_replays_turn = self._live_lead.get(account, 0) >= _LIVE_PER_REPLAYED
+            is_replays_turn = self._live_lead.get(account, 0) >= LIVE_PER_REPLAYED
             for claimant in sorted(waiting, key=lambda it: it.is_replay != is_replays_turn):
                 if left <= 0:
                     break
@@ -277,9 +275,9 @@ class Limiter:
         if len(self._live_lead) >= MOST_RATED:
             self._live_lead.clear()
         # The bounds keep either side from saving up turns while the other side has nothing to ask for.
-        most = _LIVE_PER_REPLAYED * self._most_at_once
+        most = LIVE_PER_REPLAYED * self._most_at_once
         lead = self._live_lead.get(account, 0) + change
-        self._live_lead[account] = max(_LIVE_PER_REPLAYED - most, min(lead, most))
+        self._live_lead[account] = max(LIVE_PER_REPLAYED - most, min(lead, most))
 
     def _count_retries(self, known: dict[int, _Retried], account: int, firsts: int, retries: int) -> None:
         if retries:

@@ -433,7 +433,7 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: 'No worker of group {{ $labels.group }} accepts replay {{ $labels.replay }}'
-            description: 'Start a worker whose handler has on_replay=, or cancel the replay.'
+            description: 'Start a worker whose handler has on_replay=, call Receive with takes_replays, or cancel the replay.'
             runbook_url: docs/operate/on-call.md#holdfastreplaywaits
 
         # The alert ends when the replay is cancelled.

@@ -17,7 +17,8 @@ import (
 )
 
 // Handler handles one record. If it returns an error, the group retries the record.
-type Handler func(*pb.Record) error
+// The argument replay names the record's named replay, and is empty for a live record.
+type Handler func(record *pb.Record, replay string) error
 
 // Publish stores a record once, however often it is sent with the same id.
 func (c *Connection) Publish(ctx context.Context, topic, id string, record *pb.Record) error {
@@ -30,7 +31,7 @@ func (c *Connection) Publish(ctx context.Context, topic, id string, record *pb.R
 func (c *Connection) Consume(stop context.Context, topic, group string, handle Handler) error {
 	ctx := context.WithoutCancel(stop)
 	definition := &pb.GroupDefinition{Topics: []string{topic}, Ordering: pb.Ordering_ORDERING_KEY}
-	request := &pb.ReceiveRequest{Group: group, Definition: definition, MaxRecords: 16, WaitMs: 1000}
+	request := &pb.ReceiveRequest{Group: group, Definition: definition, MaxRecords: 16, WaitMs: 1000, TakesReplays: true}
 	for stop.Err() == nil {
 		request.RequestId = rand.Text() // A retry has the same id, so it gets the records of a lost response.
 		response, err := call(ctx, c, pb.EventBusClient.Receive, request)
@@ -56,7 +57,7 @@ func (c *Connection) handleAll(ctx context.Context, response *pb.ReceiveResponse
 	next, leases, results := &pb.SettleRequest{}, map[string]*pb.ExtendedRecord{}, make(chan result)
 	for _, it := range response.Records {
 		leases[it.Token] = &pb.ExtendedRecord{Token: it.Token, ByMs: uint64(response.AckTimeoutMs)}
-		go func() { results <- result{it.Token, handle(it.Record)} }()
+		go func() { results <- result{it.Token, handle(it.Record, response.Replay)} }()
 	}
 	for ticks := time.Tick(time.Duration(response.AckTimeoutMs) * time.Millisecond / 3); len(leases) > 0; {
 		select {

@@ -46,7 +46,11 @@ func publishLines(bus *Connection, topic string) {
 }
 
 // handle sleeps and fails as the value "ID:MILLISECONDS:FAILURES" says.
-func handle(record *pb.Record) error {
+func handle(record *pb.Record, replay string) error {
+	if replay != "" {
+		fmt.Println("replayed", string(record.Value), replay)
+		return nil
+	}
 	var id, milliseconds, failures uint32
 	if _, err := fmt.Sscanf(string(record.Value), "%d:%d:%d", &id, &milliseconds, &failures); err != nil {
 		return err

@@ -10,8 +10,11 @@ import type { Record, RecordInput } from './generated/holdfast/v1/Record.js';
 import type { SettleRequestInput } from './generated/holdfast/v1/SettleRequest.js';
 import type { SettleResponse } from './generated/holdfast/v1/SettleResponse.js';
 
-/** Handles one record. If it throws, the group retries the record. */
-export type Handler = (record: Record) => Promise<void>;
+/**
+ * Handles one record. If it throws, the group retries the record.
+ * `replay` names the record's named replay, and is empty for a live record.
+ */
+export type Handler = (record: Record, replay: string) => Promise<void>;
 type Send<R> = (stub: EventBusClient, options: CallOptions, done: requestCallback<R>) => void;
 
 export class Bus {
@@ -27,9 +30,10 @@ export class Bus {
   async consume(topic: string, group: string, handle: Handler, stop: AbortSignal): Promise<void> {
     let definition: GroupDefinitionInput | null = { topics: [topic], ordering: 'ORDERING_KEY' };
     let settle: SettleRequestInput = {};
+    const options = { group, maxRecords: 16, waitMs: 1000, takesReplays: true };
     while (!stop.aborted) {
       // A retry has the same id, so it gets the records of a lost response.
-      const request = { group, definition, settle, maxRecords: 16, waitMs: 1000, requestId: randomUUID() };
+      const request = { ...options, definition, settle, requestId: randomUUID() };
       const response = await this.call<ReceiveResponse>((stub, ...rest) => stub.Receive(request, ...rest));
       if (response.notice) console.error('the broker warns:', response.notice.text);
       logRefusals(response.settled);
@@ -40,7 +44,7 @@ export class Bus {
   }
 
   /** Runs the records at once, because their keys differ, and extends their leases meanwhile. */
-  private async handleAll({ records, ackTimeoutMs }: ReceiveResponse, handle: Handler) {
+  private async handleAll({ records, ackTimeoutMs, replay }: ReceiveResponse, handle: Handler) {
     const running = new Set(records.map(({ token }) => token));
     const acks = new Set<string>();
     const nacks = new Set<FailedRecordInput>();
@@ -55,7 +59,7 @@ export class Bus {
     const timer = setInterval(() => extend().catch(console.error), ackTimeoutMs / 3);
     const runs = records.map(async ({ record, token }) => {
       try {
-        await handle(record!);
+        await handle(record!, replay);
         acks.add(token);
       } catch (error) {
         nacks.add({ token, error: String(error) });

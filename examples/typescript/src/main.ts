@@ -7,7 +7,8 @@ import { Bus, type Handler } from './bus.js';
 import { Connection } from './connection.js';
 
 /** Sleeps and fails as the value "ID:MILLISECONDS:FAILURES" says. */
-const handle: Handler = async ({ value, attempts }) => {
+const handle: Handler = async ({ value, attempts }, replay) => {
+  if (replay) return console.log(`replayed ${value} ${replay}`);
   const [, milliseconds, failures] = value.toString().split(':').map(Number);
   console.log(`started ${value} ${attempts}`);
   await sleep(milliseconds);

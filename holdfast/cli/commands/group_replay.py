@@ -80,7 +80,8 @@ def start(
 ) -> Result:
     """Start a named replay.
 
-    Only handlers that set on_replay receive the replayed records. Live records have priority.
+    Only handlers that set on_replay, and calls of Receive that set takes_replays, get the replayed records.
+    Live records have priority.
     """
     for topic in topics or ():
         check_given(topic, "--topic", "all topics of the group")

@@ -900,6 +900,7 @@ class BlockingCalls:
         acks: Iterable[str] = (),
         nacks: Iterable[Nack] = (),
         request_id: str | None = None,
+        takes_replays: bool = False,
         timeout: Duration | None = None,
     ) -> ReceivedList:
         """Lease and return the next records of a group. The list may be empty.
@@ -913,6 +914,8 @@ class BlockingCalls:
             nacks: the earlier records that were not handled.
             request_id: up to 64 characters. A repeated call with the same id gets the same records. The
                 default is a new id.
+            takes_replays: also return records of the group's named replay, from feature level 9 on. Their
+                ``record.replay`` is the replay's name. A list never mixes them with live records.
             timeout: seconds in addition to ``wait``.
 
         Raises:
@@ -930,6 +933,7 @@ class BlockingCalls:
                 acks=acks,
                 nacks=nacks,
                 request_id=request_id,
+                takes_replays=takes_replays,
                 timeout=timeout,
             )
         )
@@ -1632,8 +1636,9 @@ class BlockingCalls:
         time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> ReplayInfo:
-        """Redeliver old records to a group's handlers that have ``on_replay=``. Live records go first.
+        """Redeliver old records to a group's workers that ask for them. Live records go first.
 
+        Handlers ask with ``on_replay=``, and callers of ``receive`` with ``takes_replays=``.
         Replayed records stay in order, but not relative to live records. The call is idempotent.
 
         Args:

@@ -42,6 +42,7 @@ class ReceiveCalls(Calls):
         acks: Iterable[str] = (),
         nacks: Iterable[Nack] = (),
         request_id: str | None = None,
+        takes_replays: bool = False,
         timeout: Duration | None = None,
     ) -> ReceivedList:
         """Lease and return the next records of a group. The list may be empty.
@@ -55,6 +56,8 @@ class ReceiveCalls(Calls):
             nacks: the earlier records that were not handled.
             request_id: up to 64 characters. A repeated call with the same id gets the same records. The
                 default is a new id.
+            takes_replays: also return records of the group's named replay, from feature level 9 on. Their
+                ``record.replay`` is the replay's name. A list never mixes them with live records.
             timeout: seconds in addition to ``wait``.
 
         Raises:
@@ -71,6 +74,7 @@ class ReceiveCalls(Calls):
             wait_ms=to_whole(to_ms(wait, "wait"), "wait"),
             definition=None if definition is None else to_definition(definition),
             request_id=request_id or self._effects.transaction_id().hex(),
+            takes_replays=bool(takes_replays),
         )
         seconds = to_seconds(timeout, self.options.timeout)
         await check_filter_level(self._connected, request.definition, seconds)

@@ -35,8 +35,9 @@ class NamedReplayCalls(Calls):
         time_basis: TimeBasis = "record",
         timeout: Duration | None = None,
     ) -> ReplayInfo:
-        """Redeliver old records to a group's handlers that have ``on_replay=``. Live records go first.
+        """Redeliver old records to a group's workers that ask for them. Live records go first.
 
+        Handlers ask with ``on_replay=``, and callers of ``receive`` with ``takes_replays=``.
         Replayed records stay in order, but not relative to live records. The call is idempotent.
 
         Args:

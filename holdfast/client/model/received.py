@@ -63,6 +63,12 @@ class Nack:
     delay: Duration | None = None
 
 
+class _ReplayedRecord(Record):
+    """Holds a received record of a named replay. It has no member that could tell the replay's name."""
+
+    replay: str | None = None
+
+
 def from_received(answer: bus_pb2.ReceiveResponse) -> list[Received]:
     """Convert the records of a response from their wire form."""
     found = []
@@ -79,6 +85,9 @@ def from_received(answer: bus_pb2.ReceiveResponse) -> list[Received]:
             tuple((header.name, header.value) for header in wire.headers),
             attempt=wire.attempts + 1,
         )
+        if answer.replay:
+            record = _ReplayedRecord(*record)
+            record.replay = answer.replay
         found.append(Received(record, each.token, answer.ack_timeout_ms / 1000))
     return found
 

@@ -107,6 +107,7 @@ class Receive(Strict):
     acks: Annotated[list[str], Meta(max_length=_MAX_TOKENS)] = []
     nacks: Annotated[list[str | Nack], Meta(max_length=_MAX_TOKENS)] = []
     request_id: Annotated[str, Meta(max_length=_MAX_REQUEST_ID)] | None = None
+    takes_replays: Annotated[bool, Meta(description="Also take records of a named replay.")] = False
     format: Literal["json", "cloudevents"] = "json"
 
     def __post_init__(self) -> None:
@@ -119,6 +120,7 @@ class ReceiveQuery(BaseModel):
     max_records: Annotated[int, Field(ge=1, le=_MAX_RECORDS), _ANY_VALUE] = 1
     wait: Annotated[float, Field(ge=0, le=_MAX_WAIT), BeforeValidator(parse_seconds), _ANY_VALUE] = 0
     request_id: Annotated[str | None, Field(max_length=_MAX_REQUEST_ID), _ANY_VALUE] = None
+    takes_replays: Annotated[bool, _ANY_VALUE] = False
     format: Annotated[Literal["json", "cloudevents"], _ANY_VALUE] = "json"
 
     @model_validator(mode="wrap")
@@ -160,6 +162,9 @@ class Delivery(Struct, Generic[_R]):
     """The records that are leased to the caller, and `refused` if the request had acks or nacks."""
 
     records: list[_R]
+    replay: Annotated[
+        str, Meta(description="The named replay of all these records; absent if they are live.")
+    ] = ""
     refused: list[RefusedToken] = []
 
 
@@ -219,6 +224,7 @@ async def receive(
             acks=outcomes.acks,
             nacks=outcomes.nacks,
             request_id=asked.request_id,
+            takes_replays=asked.takes_replays,
         )
 
     if asked.wait:
@@ -245,7 +251,8 @@ async def receive(
         for each in found
     ]
     settled = outcomes.answer(found.refused) if asked.acks or asked.nacks else {}
-    return name_ignored(request, used, {"records": records, **settled})
+    replay = {"replay": name} if found and (name := found[0].record.replay) else {}
+    return name_ignored(request, used, {"records": records, **replay, **settled})
 
 
 @router.post("/groups/{group}/settle", **describe(takes={JSON: Settle}, returns={JSON: Settled}))

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from holdfast.cluster.delivery.group.settle_handler import MAX_EXTENSION_MS
-from holdfast.cluster.names import check_name
+from holdfast.cluster.names import check_name, live_group
 from holdfast.errors import DeadlineExceededError, HoldfastError, InvalidArgumentError, OverloadedError
 from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.access.policy import Need
@@ -19,6 +19,7 @@ from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.consume.cuts import check_member_start
+from holdfast.rpc.services.consume.receive_call import ReceiveCall
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
 from holdfast.rpc.services.consume.receiver import Item
 from holdfast.rpc.services.consume.receivers import Receivers
@@ -91,14 +92,18 @@ class ReceiveService(Service):
     ) -> bus_pb2.ReceiveResponse:
         if request.HasField("definition"):
             await self._node.level.require(request.definition)
-        await self._catch_up(request.group)
+        check_name(request.group, what="group", field="group")
+        await self._catch_up()
         wanted = request.definition if request.HasField("definition") else None
         access = MemberAccess(self._policy, self._store, request.group, (), wanted)
         await access.demand(self._repaired, timeout)
         check_member_start(self._store, request.group, (), request.definition)
-        # Do not await anything between these two lines, or another call could drop the receivers as unused.
-        receivers = await self._receivers(request.group)
-        return await receivers.receive(request, until, access)
+        # Do not await anything between these lines, or another call could drop the receivers as unused.
+        live = await self._receivers(request.group)
+        known = self._groups.items() if request.takes_replays else ()
+        replays = [each for name, each in known if each is not live and live_group(name) == request.group]
+        find = partial(self._find, self._node.groups.host())
+        return await ReceiveCall(request, access, self._settings, live, find).run(until, replays)
 
     @call("EventBus/Settle", Free.SERVICE, leader=True)
     async def settle(self, request: bus_pb2.SettleRequest, timeout: float) -> bus_pb2.SettleResponse:
@@ -114,7 +119,7 @@ class ReceiveService(Service):
             by_group.setdefault(item.token.group, []).append(item)
         try:
             with self._counted("Settle"):
-                await self._policy.demand([Need("consume", "group", group) for group in by_group])
+                await self._policy.demand([Need("consume", "group", live_group(group)) for group in by_group])
                 async with asyncio.timeout(timeout):
                     for group, those in by_group.items():
                         for token, error in (await self._settle(group, those)).items():
@@ -127,6 +132,7 @@ class ReceiveService(Service):
 
     async def _settle(self, group: str, items: list[Item]) -> dict[str, HoldfastError]:
         try:
+            check_name(live_group(group), what="group", field="group")
             return await (await self._receivers(group)).settle(items)
         except HoldfastError as error:
             if error.retriable:
@@ -138,20 +144,22 @@ class ReceiveService(Service):
     async def _store_leases(self) -> None:
         await asyncio.gather(*[each.store_leases() for each in self._groups.values()])
 
-    async def _catch_up(self, group: str) -> None:
-        """Check the name of a group, and wait until all that earlier leaders committed is visible."""
-        check_name(group, what="group", field="group")
+    async def _catch_up(self) -> None:
+        """Wait until all that earlier leaders committed is visible."""
         if self._host is None or self._host.term != self._bridge.progress.term:
             await self._bridge.barrier(self._settings.call_timeout)
 
     async def _receivers(self, group: str) -> Receivers:
-        await self._catch_up(group)
+        await self._catch_up()
         host = self._node.groups.host()
         if host is not self._host:
             self._host, host.store_leases = host, self._store_leases
             self._groups.clear()
         for name in [name for name, receivers in self._groups.items() if receivers.empty]:
             del self._groups[name]
+        return self._find(host, group)
+
+    def _find(self, host: GroupHost, group: str) -> Receivers:
         found = self._groups.get(group)
         if found is None:
             found = self._groups[group] = Receivers(group, host, self._node, self._repaired)

@@ -9,6 +9,7 @@ import msgspec
 
 from holdfast.cluster.delivery.group.late_acks import Handled
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.names import replay_of
 from holdfast.rpc.node.status import invalid
 
 _LONGEST = 1_024
@@ -22,6 +23,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Identifies one delivery of a record.
 
     Attributes:
+        group: for a record of a named replay, the replay's hidden group.
         session: of the receiver that had it; known to its leader only.
         alias: the number of the partition there.
         lease: of the delivery.
@@ -65,6 +67,11 @@ def decode(text: str) -> Token:
     try:
         if len(text) > _LONGEST:
             raise ValueError
-        return msgspec.msgpack.decode(urlsafe_b64decode(text + "=" * (-len(text) % 4)), type=Token)
+        token = msgspec.msgpack.decode(urlsafe_b64decode(text + "=" * (-len(text) % 4)), type=Token)
+        if (replay := replay_of(token.group)) and (
+            replay.hidden_group != token.group or replay.id >= 1 << 63
+        ):
+            raise ValueError
+        return token
     except (ValueError, msgspec.DecodeError):
         raise invalid("token", f"{text[:40]!r} is not a token of a received record") from None

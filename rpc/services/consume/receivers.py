@@ -14,11 +14,14 @@ from functools import partial
 from itertools import islice
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.group.replaying import NO_OFFER
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.membership.join_queue import conflict_of_call
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.group_definition import Definition, Semantics, conflict
+from holdfast.cluster.names import live_group, replay_of
+from holdfast.common.feature_levels import RECEIVED_REPLAYS
 from holdfast.common.pattern_letters import RepeatWarnings
 from holdfast.errors import (
     FailedPreconditionError,
@@ -26,7 +29,6 @@ from holdfast.errors import (
     HoldfastError,
     LeaseExpiredError,
     NoLeaderError,
-    OverloadedError,
     UnavailableError,
 )
 from holdfast.rpc.access.consuming import MemberAccess
@@ -42,22 +44,28 @@ _OTHER_HISTORY = "the token is from before the cluster was restored or recovered
 #: A receiver's member id is this prefix followed by a number.
 _NAME = "_receiver-"
 #: Receivers with waiting calls send a heartbeat this often, in seconds. The shortest ack timeout is 5 s.
-_PULSE_S = 1.0
-#: A call may scan for this many seconds even after its wait is over, so that a call without a wait still
-#: finds a record behind many filtered records.
-_MIN_SCAN_S = 1.0
+PULSE_S = 1.0
 
 
 class Receivers:
     """Creates, reuses and retires the receivers of one group.
 
     Args:
-        name: of the group.
+        name: of the group, or of a named replay's hidden group.
         repaired: reads, and has damaged rows fetched from another node.
+
+    Attributes:
+        wakes: how often there may have been new records.
+        live_lead: for how many live records the callers have not had the replay's share yet.
+        closed_offer: the group still makes this offer, but calls cannot get records by it.
     """
 
     def __init__(self, name: str, host: GroupHost, node: Node, repaired: Repaired) -> None:
+        self.wakes = self.live_lead = 0
+        self.closed_offer: bus_pb2.ReplayOffer | None = None
+        self._announced_offer = self._refused_offer = NO_OFFER
         self._name = name
+        self._replay = replay_of(name)
         self._host = host
         self._store = node.store
         self._bridge = node.bridge
@@ -67,7 +75,7 @@ class Receivers:
         #: The keys are member ids. The least recently used receiver comes first.
         self._receivers: dict[str, Receiver] = {}
         #: These calls wait for records, in the order of their arrival.
-        self._waiting: dict[asyncio.Future[None], None] = {}
+        self.waiting: dict[asyncio.Future[None], None] = {}
         #: A caller has already been warned that its definition differs from the group's in these fields.
         self._warned_fields: set[str] = set()
         #: The warnings of repeated records, and the definition for which they were made.
@@ -82,47 +90,19 @@ class Receivers:
 
     # -- Receive ----------------------------------------------------------------
 
-    async def receive(
-        self, request: bus_pb2.ReceiveRequest, until: float, access: MemberAccess
-    ) -> bus_pb2.ReceiveResponse:
-        """Return records as soon as there are some, or an empty response at the time ``until``.
-
-        Raises:
-            OverloadedError: ``max_receivers_per_group`` other calls hold records of the group.
-            HoldfastError: the group cannot be joined, serves no such calls, or has only unreadable records.
-        """
-        with self._call():
-            while True:
-                full = self._look(request)
-                found = await self._again(request.request_id) or await self._take(request, access, until)
-                if found is not None:
-                    self._wake()  # More records may be available for other calls.
-                    return self._with_notice(found)
-                now = self._loop.time()
-                if now >= until and full:
-                    most = self._settings.max_receivers_per_group
-                    raise OverloadedError(
-                        f"{most} calls have records of group {self._name!r}: settle some first"
-                    )
-                is_sure = self._ready and (now >= until + self._settings.repair_wait or not self._is_fetching)
-                if now >= until and (is_sure or now >= until + self._settings.call_timeout):
-                    return self._empty_response()
-                await self._wait(until if until > now else now + _PULSE_S)
-
     @property
-    def _is_fetching(self) -> bool:
+    def is_fetching(self) -> bool:
         """Tell whether records are on their way from the archive, so that an empty answer would mislead."""
         group = self._host.live.groups.get(self._name)
         return group is not None and group.notifications.is_fetching
 
-    def _empty_response(self) -> bus_pb2.ReceiveResponse:
-        """Say that the group has no records, unless it has archived ones that cannot be read."""
+    def check_readable(self) -> None:
+        """Raise the error of the group's archived records, if it has some that cannot be read."""
         group = self._host.live.groups.get(self._name)
         if group is not None and group.notifications.fetch_error is not None:
             raise group.notifications.fetch_error.copy()
-        return self._with_notice(bus_pb2.ReceiveResponse())
 
-    def _with_notice(self, response: bus_pb2.ReceiveResponse) -> bus_pb2.ReceiveResponse:
+    def with_notice(self, response: bus_pb2.ReceiveResponse) -> bus_pb2.ReceiveResponse:
         """Add the group's latest warning to a response, unless another call has taken it."""
         group = self._host.live.groups.get(self._name)
         if group is not None and group.state.notice is not None:
@@ -142,16 +122,20 @@ class Receivers:
                 response.notice.CopyFrom(bus_pb2.Notice(reason="LETTERS_REPEAT", text=text))
                 return
 
-    async def _again(self, request_id: str) -> bus_pb2.ReceiveResponse | None:
+    async def again(self, request_id: str) -> bus_pb2.ReceiveResponse | None:
         """Return the earlier response to a repeated call, or None if none of its records is still held."""
-        known = next((each for each in self._receivers.values() if each.has(request_id)), None)
+        living = (each for each in self._receivers.values() if each.session.ended is None)
+        known = next((each for each in living if each.has(request_id)), None)
         answer = None if known is None else await known.answer_again(self._state)
-        return answer if answer is not None and answer.records else None
+        if answer is None or not answer.records:
+            return None
+        answer.replay = self._replay_name
+        return answer
 
-    async def _take(
+    async def take(
         self, request: bus_pb2.ReceiveRequest, access: MemberAccess, until: float
     ) -> bus_pb2.ReceiveResponse | None:
-        until = max(until, self._loop.time() + _MIN_SCAN_S)
+        """Lease records through an idle receiver, or return None. A scan ends at the time ``until``."""
         for member, receiver in list(self._receivers.items()):
             if not receiver.idle:
                 continue
@@ -177,7 +161,9 @@ class Receivers:
         partitions = {(flow.topic, flow.key[1]): state.partitions.by_key[flow.key] for flow in flows}
         delivery = bus_pb2.Delivery()
         add_plain(delivery, fetched)
-        response = bus_pb2.ReceiveResponse(ack_timeout_ms=state.definition.ack_timeout_ms)
+        response = bus_pb2.ReceiveResponse(
+            ack_timeout_ms=state.definition.ack_timeout_ms, replay=self._replay_name
+        )
         for record in delivery.records:
             partition = partitions[record.topic, record.partition]
             token = Token(
@@ -196,6 +182,43 @@ class Receivers:
             tokens.append(token)
         return response, tokens
 
+    # -- named replays ----------------------------------------------------------
+
+    @property
+    def _replay_name(self) -> str:
+        return "" if self._replay is None else self._replay.name
+
+    @property
+    def _offer(self) -> bus_pb2.ReplayOffer:
+        group = self._host.live.groups.get(self._name)
+        return NO_OFFER if group is None else group.state.offer
+
+    def open_offer(self) -> bus_pb2.ReplayOffer | None:
+        """Return the live group's offer of a replay that calls can take. Warn once of a low level."""
+        if (offer := self._offer) is NO_OFFER or offer is self.closed_offer:
+            return None
+        if (level := self._state.context.level()) >= RECEIVED_REPLAYS.level:
+            return offer
+        if offer is not self._refused_offer:
+            self._refused_offer, error = offer, RECEIVED_REPLAYS.refusal(level)
+            self._state.notice = bus_pb2.Notice(reason=error.reason, text=str(error))
+        return None
+
+    @property
+    def is_done(self) -> bool:
+        """Tell whether this is the hidden group of a replay whose records are all settled."""
+        group = self._host.live.groups.get(self._name)
+        return group is not None and group.state.replay is not None and group.state.offer is NO_OFFER
+
+    def may_restore(self, request_id: str) -> bool:
+        """Tell whether an earlier leader may have stored a lease for this call, which no receiver has yet."""
+        group = self._host.live.groups.get(self._name)
+        if not request_id or group is None:
+            return False
+        ghosts = (seat.ghost for seat in group.state.members.seats.values() if seat.session is None)
+        leases = (ghost.stored for ghost in ghosts if ghost is not None and ghost.stored is not None)
+        return not group.state.defined or any(lease.request_id == request_id for lease in leases)
+
     # -- Settle -----------------------------------------------------------------
 
     async def settle(self, items: Sequence[Item]) -> dict[str, HoldfastError]:
@@ -205,7 +228,7 @@ class Receivers:
             HoldfastError: the outcome is not known, or the group cannot be joined.
         """
         self._check_host()
-        with self._call():
+        with self.in_use():
             # Refuse tokens from before a restore, or from another cluster. Such a token could settle the
             # wrong record, because its offset and session id may now stand for a different delivery.
             refused: dict[str, HoldfastError] = {
@@ -228,8 +251,8 @@ class Receivers:
     async def _gather(self) -> None:
         """Wait until the group has read its rows, and receivers have taken over the restored leases."""
         while not any(each.session.welcomed and not each.session.ended for each in self._receivers.values()):
-            self._look(bus_pb2.ReceiveRequest(group=self._name))
-            await self._wait(self._loop.time() + _PULSE_S)
+            self.look(bus_pb2.ReceiveRequest(group=self._name))
+            await wait_for_any([self], self._loop.time() + PULSE_S)
         self._host.look()
         self._rejoin()
 
@@ -271,7 +294,7 @@ class Receivers:
 
         errors = dict(self._host.live.settle_late(self._name, handled, done))
         while not durable.done():
-            await asyncio.wait((durable,), timeout=_PULSE_S)
+            await asyncio.wait((durable,), timeout=PULSE_S)
             self._check_host()
         for key, first, last, error in durable.result().lost:
             lost = (each for each in handled if each.key == key and first <= each.offset <= last)
@@ -291,7 +314,7 @@ class Receivers:
         return self._host.live.groups[self._name].state
 
     @property
-    def _ready(self) -> bool:
+    def is_ready(self) -> bool:
         """Tell whether all receivers have their partitions; an empty response waits for that."""
         sessions = [each.session for each in self._receivers.values()]
         if not sessions or not all(each.welcomed and not each.assignment_due for each in sessions):
@@ -310,7 +333,7 @@ class Receivers:
         if self._host.transfers:
             raise NoLeaderError("this broker is transferring its leadership; retry")
 
-    def _look(self, request: bus_pb2.ReceiveRequest) -> bool:
+    def look(self, request: bus_pb2.ReceiveRequest) -> bool:
         """Add a receiver if none is idle or joining; return True if none is idle and the limit is reached.
 
         Raises:
@@ -338,7 +361,7 @@ class Receivers:
         if len(welcomed) < len(self._receivers) or any(receiver.idle for receiver in welcomed):
             return False
         if len(self._receivers) < most:
-            free = (name for name in map(_member, range(1, most + 1)) if name not in self._receivers)
+            free = (name for name in map(self._member, range(1, most + 1)) if name not in self._receivers)
             self._join(next(free), request)
         return len(self._receivers) >= self._settings.max_receivers_per_group
 
@@ -373,22 +396,32 @@ class Receivers:
                 if known is None or known.session.ended is not None:
                     self._join(member, bus_pb2.ReceiveRequest())
 
+    def _member(self, number: int) -> str:
+        # A replay's receivers have ids of their own, because equal ids would count as one worker's streams.
+        return f"{_NAME}{number}" if self._replay is None else f"{_NAME}replay-{number}"
+
     def _join(self, member: str, request: bus_pb2.ReceiveRequest) -> None:
         definition = request.definition if request.HasField("definition") else None
         start = bus_pb2.SubscribeStart(
-            group=self._name, protocol=2, member_id=member, consumer_name="receive", definition=definition
+            group=live_group(self._name),
+            protocol=2,
+            member_id=member,
+            consumer_name="receive",
+            definition=definition,
         )
+        if self._replay is not None:
+            start.replay.name, start.replay.id = self._replay.name, self._replay.id
         seat_ms = round(self._settings.receiver_seat * 1000)
-        self._receivers[member] = Receiver(self._host, self._bridge, start, seat_ms, self._wake)
+        self._receivers[member] = Receiver(self._host, self._bridge, start, seat_ms, self.wake)
 
     # -- times ------------------------------------------------------------------
 
     @contextmanager
-    def _call(self) -> Iterator[None]:
+    def in_use(self) -> Iterator[None]:
         """Keep the receivers while a call uses them."""
         self._calls += 1
         if self._timer is None:
-            self._timer = self._loop.call_later(_PULSE_S, self._tick)
+            self._timer = self._loop.call_later(PULSE_S, self._tick)
         try:
             yield
         finally:
@@ -403,19 +436,19 @@ class Receivers:
         self._timer = None
         if self._host.ended is not None:
             self._receivers.clear()
-            self._wake(everybody=True)
+            self.wake(everybody=True)
             return
         if self._calls:
             for receiver in self._receivers.values():
                 receiver.renew()
-            self._wake()
+            self.wake()
         elif self._loop.time() - self._used_at >= self._idle_s:
             for member, receiver in list(self._receivers.items()):
                 if receiver.idle or receiver.session.ended is not None:
                     del self._receivers[member]
                     receiver.leave()
         if self._receivers or self._calls:
-            self._timer = self._loop.call_later(min(_PULSE_S, self._idle_s), self._tick)
+            self._timer = self._loop.call_later(min(PULSE_S, self._idle_s), self._tick)
 
     @property
     def _idle_s(self) -> float:
@@ -424,33 +457,41 @@ class Receivers:
         alone = all(member.startswith(_NAME) for member in seats)
         return self._settings.receiver_idle if alone else self._settings.receiver_idle_beside_members
 
-    def _wake(self, *, everybody: bool = False) -> None:
+    @property
+    def lingers(self) -> list[float]:
+        """Return the times at which batches that wait for more credits are due."""
+        # Ignore busy receivers: they do not fetch, so their time can stay in the past and make a call spin.
+        times = (each.session.holder.linger_until for each in self._receivers.values() if each.idle)
+        return [at for at in times if at is not None]
+
+    def wake(self, *, everybody: bool = False) -> None:
         """Wake one waiting call for each idle receiver; wake all if none is idle or ``everybody`` is set."""
+        self.wakes += 1
+        if (offer := self._offer) is not self._announced_offer:
+            # Only the calls know whether they take replays.
+            self._announced_offer, everybody = offer, True
         idle = sum(receiver.idle for receiver in self._receivers.values())
-        wanted = len(self._waiting) if everybody or not idle else idle
-        for future in list(islice(self._waiting, wanted)):
-            del self._waiting[future]
+        wanted = len(self.waiting) if everybody or not idle else idle
+        for future in list(islice(self.waiting, wanted)):
+            del self.waiting[future]
             _end(future)
 
-    async def _wait(self, until: float) -> None:
-        future = self._loop.create_future()
-        self._waiting[future] = None
-        # Also wake up at ``linger_until``, when a batch that waited for more credits is due. Ignore busy
-        # receivers: they do not fetch, so their time can stay in the past and make the caller's loop spin.
-        lingers = (each.session.holder.linger_until for each in self._receivers.values() if each.idle)
-        at = min([until, *(each for each in lingers if each is not None)])
-        timer = self._loop.call_at(at, _end, future)
-        try:
-            await future
-        finally:
-            timer.cancel()
-            self._waiting.pop(future, None)
+
+async def wait_for_any(sources: Sequence[Receivers], until: float) -> None:
+    """Wait until one of these groups may have records, but not beyond the time ``until``."""
+    loop = asyncio.get_running_loop()
+    future = loop.create_future()
+    for source in sources:
+        source.waiting[future] = None
+    timer = loop.call_at(min([until, *(at for source in sources for at in source.lingers)]), _end, future)
+    try:
+        await future
+    finally:
+        timer.cancel()
+        for source in sources:
+            source.waiting.pop(future, None)
 
 
 def _end(future: asyncio.Future[None]) -> None:
     if not future.done():
         future.set_result(None)
-
-
-def _member(number: int) -> str:
-    return f"{_NAME}{number}"

@@ -118,6 +118,26 @@ def test_a_mistake_fails_its_property_alone_and_is_named(case):
     assert words in line
 
 
+@pytest.mark.parametrize(
+    ("covered", "replayed", "words"),
+    [
+        ([FIRST, SECOND], [FIRST, SECOND, FIRST, SECOND], "ok .* all 2 records"),
+        ([FIRST, SECOND], [FIRST], f"FAILED .* did not report record {SECOND}"),
+        ([FIRST, SECOND], [SECOND, FIRST], "FAILED .* after a later record"),
+        ([FIRST], [FIRST, SECOND], f"FAILED .* the live record {SECOND}"),
+    ],
+)
+def test_a_named_replay_must_be_whole_marked_and_in_order(covered, replayed, words):
+    history = recorded(Step.KILL_LEADER, GOOD)
+    history.to_replay = covered
+    assert "takes_replays" in history.awaited()
+    with pytest.raises(ProgramError, match="the replay's name is 'again'"):
+        history.hear(0, f"replayed {FIRST} true", 10.0)
+    for value in replayed:
+        history.hear(0, f"replayed {value} again", 10.0)
+    assert re.match(words, str(judge(history, max_pause=10)[-1]))
+
+
 def test_a_pause_counts_while_it_lasts():
     history = recorded(Step.FREEZE_FOLLOWER, "3 0 published 1, 5 0 published 2")
     assert max(pauses(history, now=15.0)) == (12.0, "consuming", Step.FREEZE_FOLLOWER)

@@ -29,7 +29,7 @@ def drill(command, *options):
 
 
 def test_a_correct_client_passes_with_tls_behind_a_balancer():
-    assert drill(CLIENT, "--secure", "--balancer")[0] == []
+    assert drill(CLIENT, "--secure", "--balancer", "--replays")[0] == []
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,16 @@ def service(request, tmp_path_factory):
 @pytest.mark.parametrize("service", TOOLS, indirect=True)
 def test_the_service_passes_the_drill(service, options):
     folder, command = service
-    drill = [sys.executable, "-m", "holdfast.chaos.drills", "clients", "--command", command, *options]
+    drill = [
+        sys.executable,
+        "-m",
+        "holdfast.chaos.drills",
+        "clients",
+        "--command",
+        command,
+        "--replays",
+        *options,
+    ]
     drill += ["--patience", "120"]  # On a busy machine, a JVM is slow to start. The limit of a pause stays.
     # In an editable install, Go's generated folder "holdfast" would hide the Python package.
     env = os.environ | {"PYTHONSAFEPATH": "1"}

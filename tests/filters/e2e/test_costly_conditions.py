@@ -8,7 +8,7 @@ import holdfast
 from holdfast.conditions import Condition, Subject, values
 from holdfast.conditions.budget import TURN_WORK
 from holdfast.conditions.pacer import Pacer
-from holdfast.rpc.services.consume import receivers
+from holdfast.rpc.services.consume import receive_call
 from holdfast.testing import TestBus
 from tests.support.brokers import single
 
@@ -85,7 +85,7 @@ async def test_receive_ends_with_its_wait_and_the_next_call_continues_the_scan(m
         await bus.create_topic("baskets", partitions=1)
         await bus.publish_many("baskets", [{"skus": [0] * (TURN_WORK // 4)}] * 20 + [{"skus": [1]}])
         assert len(await bus.receive("short-scan", definition=COSTLY)) == 1
-        monkeypatch.setattr(receivers, "_MIN_SCAN_S", 0.0)
+        monkeypatch.setattr(receive_call, "_MIN_SCAN_S", 0.0)
         counts = [len(await bus.receive("long-scan", definition=COSTLY)) for _ in range(30)]
     assert (counts[0], sum(counts)) == (0, 1)
 

@@ -194,3 +194,19 @@ async def test_outcomes_in_a_receive_need_the_grants_of_settle(tmp_path):
                 "own", definition=holdfast.GroupDefinition(topics=["mine"]), acks=[held.token]
             )
         assert sum(lag.records for lag in await cluster.admin.lag("billing")) == 1
+
+
+async def test_replayed_records_are_received_and_settled_with_the_grants_of_the_live_group(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await fail_one(cluster)
+        await cluster.admin.start_replay("fix", "billing", start="earliest")
+        worker = await cluster.as_("worker", "consume group:billing")
+        with pytest.raises(PermissionDeniedError, match=NO_CONSUME):
+            await worker.receive("billing", takes_replays=True)
+        await cluster.allow("worker", "consume topic:pay")
+        [received] = await worker.receive("billing", wait=20, takes_replays=True)
+        assert (received.record.value, received.record.replay) == (b"card", "fix")
+        other = await cluster.as_("other", "consume group:other", "consume topic:pay")
+        with pytest.raises(PermissionDeniedError, match="billing"):
+            await other.settle([received.token])
+        assert await worker.settle([received.token]) == {}

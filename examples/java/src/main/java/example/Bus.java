@@ -32,7 +32,8 @@ import java.util.function.Function;
 record Bus(Connection connection) {
   /** Handles one record. If it throws, the group retries the record. */
   interface Handler {
-    void handle(Record record) throws Exception;
+    /** Gets the name of the record's named replay, which is empty for a live record. */
+    void handle(Record record, String replay) throws Exception;
   }
 
   /** Stores a record once, however often it is sent with the same id. */
@@ -46,6 +47,7 @@ record Bus(Connection connection) {
   void consume(String topic, String group, Handler handler, BooleanSupplier stopping)
       throws InterruptedException {
     var request = ReceiveRequest.newBuilder().setGroup(group).setMaxRecords(16).setWaitMs(1000);
+    request.setTakesReplays(true);
     request.getDefinitionBuilder().addTopics(topic).setOrdering(Ordering.ORDERING_KEY);
     while (!stopping.getAsBoolean()) {
       // A retry has the same id, so it gets the records of a lost response.
@@ -66,8 +68,9 @@ record Bus(Connection connection) {
       throws InterruptedException {
     var threads = Executors.newCachedThreadPool();
     var runs = new HashMap<String, CompletableFuture<SettleRequest>>();
+    String replay = response.getReplay();
     for (ReceivedRecord it : response.getRecordsList()) {
-      runs.put(it.getToken(), CompletableFuture.supplyAsync(() -> run(handler, it), threads));
+      runs.put(it.getToken(), CompletableFuture.supplyAsync(() -> run(handler, it, replay), threads));
     }
     threads.shutdown();
     var outcomes = SettleRequest.newBuilder();
@@ -89,10 +92,10 @@ record Bus(Connection connection) {
     return outcomes.build();
   }
 
-  private static SettleRequest run(Handler handler, ReceivedRecord it) {
+  private static SettleRequest run(Handler handler, ReceivedRecord it, String replay) {
     var outcome = SettleRequest.newBuilder();
     try {
-      handler.handle(it.getRecord());
+      handler.handle(it.getRecord(), replay);
       outcome.addAcks(it.getToken());
     } catch (Exception error) {
       outcome.addNacksBuilder().setToken(it.getToken()).setError(error.toString());

@@ -57,8 +57,12 @@ public final class Main {
   }
 
   /** Sleeps and fails as the value "ID:MILLISECONDS:FAILURES" says. */
-  private static void handle(Record record) throws InterruptedException {
+  private static void handle(Record record, String replay) throws InterruptedException {
     String value = record.getValue().toStringUtf8();
+    if (!replay.isEmpty()) {
+      System.out.println("replayed " + value + " " + replay);
+      return;
+    }
     String[] fields = value.split(":");
     System.out.println("started " + value + " " + record.getAttempts());
     Thread.sleep(Long.parseLong(fields[1]));
