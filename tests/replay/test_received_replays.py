@@ -10,6 +10,7 @@ from holdfast import GroupDefinition, Retry
 from holdfast.cluster.levels import LATEST
 from holdfast.common.feature_levels import RECEIVED_REPLAYS
 from holdfast.errors import InvalidArgumentError
+from holdfast.rpc.services.consume import receivers
 from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.rpc.services.consume.receivers import Receivers
 from tests.support.sim_callers import TopicStage
@@ -140,8 +141,9 @@ def test_a_retry_at_a_new_leader_frees_the_replayed_records_of_the_lost_response
     scene.begin(["a0", "b0", "c0"])
     scene.replay()
     assert [list(scene.receive(1, request_id=it)) for it in "pqr"] == [["a0"], ["b0"], ["c0"]]
-    scene.publish(["d0"])
     scene.crash()
+    assert scene.receive(takes_replays=False) == {}  # From now on, live records are served at once.
+    scene.publish(["d0"])
     assert sorted(scene.receive(request_id="r") | scene.receive(wait=1)) == ["c0", "d0"]
 
 
@@ -203,6 +205,17 @@ def test_below_the_level_a_caller_gets_live_records_and_one_warning(scene, caplo
     scene.publish(["b0"])
     assert [record.value for record in scene.work(3)] == [b"b0"]
     assert caplog.text.count("named replays for callers of Receive need feature level 9") == 1
+
+
+@pytest.mark.parametrize("scene", [RECEIVED_REPLAYS.level - 1], indirect=True)
+def test_the_log_refuses_a_replays_lease_below_the_level_and_live_records_go_on(scene, caplog, monkeypatch):
+    monkeypatch.setattr(receivers, "RECEIVED_REPLAYS", RECEIVED_REPLAYS._replace(level=1))
+    scene.begin(["a0"])
+    scene.replay()
+    assert scene.receive(wait=1) == {}
+    assert "this call gets no records of the group's named replay" in caplog.text
+    scene.publish(["b0"])
+    assert list(scene.receive()) == ["b0"]
 
 
 def test_callers_together_keep_the_rate_of_the_replay(scene):
