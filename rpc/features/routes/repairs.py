@@ -29,7 +29,7 @@ _CALL_S, _CALL_TURNS = 1.0, 400
 #: The leader holds at most this many repairs and previews, each for this long after its last call.
 _MAX_REPAIRS, _IDLE_S = 16, 20.0
 #: While others write to the log, and for ``_BUSY_S`` afterwards, a repair rests after each turn.
-_PACE, _BUSY_S = Pace(6.0, maximum_s=0.5), 0.1
+_PACE, _BUSY_S = Pace(8.0, maximum_s=2.0), 0.1
 _WHOLE_LOG = 1 << 62
 
 
@@ -108,7 +108,6 @@ class Repair:
             self._check_current()
             began = node.clock.monotonic()
             step = cursor.step()
-            self._rest(began)
             try:
                 pause_ms = await node.steps.commit_records(lambda: step.framed, step.parts, self._term)
             except StaleGroupError:
@@ -116,7 +115,9 @@ class Repair:
                 cursor.rewind()  # An erase has begun, so the draft may hold its keys.
                 return
             finally:
+                # Applying a large step holds up publishes too, so its whole time counts as work.
                 self._seen_index += 1
+                self._rest(began)
             self._not_before = max(self._not_before, node.clock.monotonic() + pause_ms / 1_000)
             if node.events is not None:
                 node.events(RouteStepped(self._route.name, cursor.binding.target.name, step.traced))
