@@ -68,6 +68,8 @@ class RouteTrail:
                 self.answer.detail += "; " * bool(self.answer.detail) + "by the route's present definition"
             for topic in (target, *dead) if route.row.version > 1 else ():
                 self._search(topic, None)
+            # A dead letter outlives its redrive, so a copy in the target is the later truth.
+            self.searches.sort(key=lambda search: search[0] != target)
         else:
             self._predict(record, target, dead, evaluator)
         was_moved = progress_of(reader, route.name).HasField("seek_id")

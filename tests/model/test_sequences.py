@@ -7,8 +7,12 @@ from contextlib import contextmanager
 
 import pytest
 
+from holdfast.errors import FailedPreconditionError
+from holdfast.rpc.features.routes.job import Routing
+
 from .machine import LARGE, NAN, SMALL, TEXT, Shop
 from .reference import ORDERS, PRICES, TOPICS
+from .system import System
 
 ABOVE_FIVE = "json.n > 5"
 
@@ -201,6 +205,7 @@ def test_a_pattern_skips_dead_letters_of_dead_letters():
         shop.review()
 
 
+@pytest.mark.slow
 def test_a_repair_leaves_out_copies_listed_letters_and_erased_keys():
     orders = [("a", SMALL, 1), ("b", LARGE, 1), ("b", TEXT, 1), ("c", SMALL, 1)]
     with started(route_where=ABOVE_FIVE, orders=orders) as shop:
@@ -210,3 +215,40 @@ def test_a_repair_leaves_out_copies_listed_letters_and_erased_keys():
         assert [each.key for each in shop.model.stored("ledger")] == ["b", "a"]
         shop.redrive()
         shop.repair_route("gather")
+
+
+@pytest.mark.slow
+def test_a_repair_reads_the_archive_and_refuses_a_gap_in_the_target():
+    with started(route_where=ABOVE_FIVE, orders=[("a", SMALL, 1), ("b", LARGE, 1)]) as shop:
+        shop.run_routes()
+        shop.archive()
+        shop.repair_route("gather")
+        assert [each.key for each in shop.model.stored("ledger")] == ["b", "a"]
+
+    system = System()
+
+    async def lose_the_target(bus):
+        for topic in ("in", "out"):
+            await bus.create_topic(topic, partitions=1)
+        await bus.set_route("r", "in", to="out")
+        await bus.publish("in", b"x")
+        await system.run_job(Routing)
+        await system.archive("out")
+        del system.bucket.objects[system.newest_object("out")]
+        await bus.forget_archived(await bus.verify_archive("out"))
+        with pytest.raises(FailedPreconditionError, match="the archive has lost"):
+            await bus.repair_route("r", "earliest")
+
+    try:
+        system.run(lose_the_target(system.bus))
+    finally:
+        system.close()
+
+
+@pytest.mark.slow
+def test_where_finds_the_copy_of_a_redriven_record_that_would_fail_again():
+    with started(route_where=ABOVE_FIVE, orders=[("a", TEXT, 1)]) as shop:
+        shop.run_routes()
+        shop.change_route("gather", "")
+        shop.redrive()
+        shop.change_route("gather", ABOVE_FIVE)
