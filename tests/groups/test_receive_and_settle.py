@@ -22,7 +22,7 @@ from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.v1 import bus_pb2
 from tests.support.sim_callers import CallerStage
 
-SEEDS = (4, 16, 25, 27, 43)
+SEEDS = (4, 7, 16, 25, 43)
 
 
 @pytest.mark.slow
