@@ -53,8 +53,8 @@ class FlowReader:
             flow.at_end = at >= self.end
             if flow.at_end or room <= 0:
                 break
-            # A redriven copy may have to be skipped even in a group without a filter.
-            self.is_judging = self.is_judging or self.columns(at).has_copies
+            # A redriven copy or a nested dead letter may have to be skipped even in a group without a filter.
+            self.is_judging = self.is_judging or self.columns(at).may_be_skipped
             if not self.is_judging or at < flow.judged:
                 columns = self.columns(at)
                 stop = min(columns.end, at + room, at + MOST_LOOKED_AT)

@@ -38,7 +38,7 @@ class RunSender:
             return
         # Cut from the cache if possible, so that the stored batch is not read and verified for each part.
         columns = None if holder.whole_only else self._draft.cache.cached(*self._flow.key, run.first)
-        if columns is not None and not columns.has_copies and not columns.is_joined:
+        if columns is not None and not columns.may_be_skipped and not columns.is_joined:
             end = min(columns.end, run.first + most, columns.end if run.stop is None else run.stop)
             if end > run.first and is_small_part(columns.row, end - run.first):
                 if end == columns.end or not self._waits_for_credits(end - run.first, batches=1):

@@ -96,7 +96,7 @@ class LookAhead:
         stop, cost = at + flow.room, 0
         judges = self._skipping.judges(flow, state)
         column = None if judges else read_tenants(reader, *flow.key, at, flow.fair_by, flow.room)
-        if column is None or column.has_copies:
+        if column is None or column.may_be_skipped:
             if at >= flow.judged:
                 cost = self._skipping.judge_next(reader, flow, now) or 0
                 if not cost:

@@ -67,7 +67,7 @@ class Skipping:
         self._searches: dict[PartitionKey, Lookups[tuple[ChunkRow, int, int], list[Range]]] = {}
 
     def judges(self, flow: Flow, state: PartitionState) -> bool:
-        """Tell whether records from the cursor on may have to be skipped, apart from ``has_copies``."""
+        """Tell whether records from the cursor on may have to be skipped, apart from ``may_be_skipped``."""
         return self._selects or flow.cursor < state.rewrites.removed_below
 
     @property
@@ -246,7 +246,7 @@ class Skipping:
             end = first + len(left)
         if self._state.replay is not None:
             self._state.replay.filter.judge(columns, first, left)
-        if columns.has_copies:
+        if columns.may_be_skipped:
             self._nested.judge(flow, columns, first, left)
             group = live_group(self._state.name)
             for copy in find_copies(reader, flow.topic, columns.row, columns.batch, range(first, end)):

@@ -43,13 +43,13 @@ class TenantColumn:
         tenants: one number per record, see ``keys.tenant_of``.
     """
 
-    __slots__ = ("_keys", "base", "end", "fair_by", "has_copies", "tenants")
+    __slots__ = ("_keys", "base", "end", "fair_by", "may_be_skipped", "tenants")
 
     def __init__(self, base: int, batch: DecodedBatch, fair_by: str) -> None:
         self.base = base
         self.end = base + batch.count
         self.fair_by = fair_by
-        self.has_copies = _may_have_copies(batch)
+        self.may_be_skipped = _may_be_skipped(batch)
         self._keys = batch.keys if batch.has_keys else None
         names = batch.keys if fair_by == BY_KEY else batch.header(fair_by)
         self.tenants = list(map(tenant_of, names))
@@ -80,7 +80,7 @@ class Columns:
         "base",
         "batch",
         "end",
-        "has_copies",
+        "may_be_skipped",
         "row",
         "size",
         "values",
@@ -95,7 +95,7 @@ class Columns:
         self.batch = batch
         #: If true, the batch may hold redriven copies or nested dead letters, so even a group without a
         #: filter must check its records.
-        self.has_copies = _may_have_copies(batch)
+        self.may_be_skipped = _may_be_skipped(batch)
         self.values = batch.values
         self._keys = batch.keys if batch.has_keys else None
         self._cutter: BatchCutter | None = None
@@ -266,7 +266,7 @@ def read_tenants(
     return TenantColumn(stored.first, decode_batch(stored.data), fair_by)
 
 
-def _may_have_copies(batch: DecodedBatch) -> bool:
+def _may_be_skipped(batch: DecodedBatch) -> bool:
     """Tell whether a batch may hold redriven copies or nested dead letters, without decoding its headers."""
     if batch.header_column is None:
         return False
