@@ -13,7 +13,8 @@ from holdfast.cluster.routing.cursor import Binding
 from holdfast.cluster.routing.erased_keys import ErasedKeys
 from holdfast.cluster.routing.rule import Rule
 from holdfast.cluster.routing.source import Key
-from holdfast.cluster.state.route_view import describe_routes, offsets_of, scan_routes
+from holdfast.cluster.state.route_view import describe_routes, offsets_of, progress_of, scan_routes
+from holdfast.common import redrives
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.conditions.budget import Budget
 from holdfast.errors import FailedPreconditionError
@@ -134,6 +135,12 @@ class Census:
         self._note(self.erased.forgotten_until, "the brokers no longer know all keys that were erased from")
         if not self.erased.covers_target:
             self._note(self._last_removed_at, "compaction or an erase has removed records of")
+        # Only the present new_key can tell which originals belong to an erased key.
+        rekeyed_at = progress_of(reader, self.rule.name).rekeyed_at
+        self._note(
+            min(self._last_removed_at, rekeyed_at),
+            "the route's new_key has changed, and an erase may have removed copies with former keys from",
+        )
         if self._doubt.until >= self.since:
             raise self._refusal(reader)
         return True
@@ -205,7 +212,14 @@ class Census:
                 self._note(row.appended_at, "compaction has removed records of")
 
     def _read_copies(self, reader: Reader, row: IndexRow) -> None:
-        for headers in read_decoded(reader, row).headers:
+        batch = read_decoded(reader, row)
+        # An operator may have redriven a letter straight to the target, which adds no header of the route.
+        for headers in batch.headers if redrives.may_have_copies(batch) else ():
+            if redrives.is_copy(self.binding.target.name, headers) and (
+                failed := record_format.failed_record_id(headers)
+            ):
+                self._add_copy(failed.topic, failed.partition, failed.offset, row)
+        for headers in batch.headers:
             if (origin := route_origin(headers)) is None:
                 continue
             route, topic, number, offset = origin
@@ -213,9 +227,12 @@ class Census:
             if route != self.rule.name and is_repartitioning(route):
                 self._note(row.appended_at, "a repartitioning has replaced the headers of the copies in")
             elif route not in self._other_routes:
-                span = self._by_name.get((topic, number))
-                if span is not None and span.covers(offset, row.appended_at):
-                    span.copied.add(offset)
+                self._add_copy(topic, number, offset, row)
+
+    def _add_copy(self, topic: str, number: int, offset: int, row: IndexRow) -> None:
+        span = self._by_name.get((topic, number))
+        if span is not None and span.covers(offset, row.appended_at):
+            span.copied.add(offset)
 
     def _read_letters(self, reader: Reader, row: IndexRow) -> None:
         batch = read_decoded(reader, row)

@@ -22,7 +22,7 @@ from holdfast.cluster.state.route_view import (
     scan_routes,
     unknown_route,
 )
-from holdfast.common.feature_levels import ROUTE_ERROR_TIMES, WINDOWS
+from holdfast.common.feature_levels import ROUTE_ERROR_TIMES, ROUTE_REPAIRS, WINDOWS
 from holdfast.errors import (
     FailedPreconditionError,
     InvalidArgumentError,
@@ -71,6 +71,8 @@ def set_route(context: EntryContext, op: log_pb2.SetRouteOp) -> log_pb2.OpResult
         routes.delete_offsets(w, name, topic_id)
     progress = progress_of(w, name)
     progress.generation = context.index
+    if old is not None and old.definition.new_key != wanted.new_key and context.level >= ROUTE_REPAIRS.level:
+        progress.rekeyed_at = context.index
     _end_repair(progress)
     routes.write_progress(w, name, progress.SerializeToString(deterministic=True))
     definitions.write(w, Kind.ROUTE, name, row.SerializeToString(deterministic=True))

@@ -1037,18 +1037,20 @@ class RouteRow(_message.Message):
     def __init__(self, definition: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., version: _Optional[int] = ..., defined_by: _Optional[str] = ..., defined_at_us: _Optional[int] = ...) -> None: ...
 
 class RouteProgress(_message.Message):
-    __slots__ = ("generation", "counts", "last_error_at_us", "seek_id", "repair")
+    __slots__ = ("generation", "counts", "last_error_at_us", "seek_id", "repair", "rekeyed_at")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     LAST_ERROR_AT_US_FIELD_NUMBER: _ClassVar[int]
     SEEK_ID_FIELD_NUMBER: _ClassVar[int]
     REPAIR_FIELD_NUMBER: _ClassVar[int]
+    REKEYED_AT_FIELD_NUMBER: _ClassVar[int]
     generation: int
     counts: _routes_pb2.RouteCounts
     last_error_at_us: int
     seek_id: int
     repair: RepairClaim
-    def __init__(self, generation: _Optional[int] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ..., last_error_at_us: _Optional[int] = ..., seek_id: _Optional[int] = ..., repair: _Optional[_Union[RepairClaim, _Mapping]] = ...) -> None: ...
+    rekeyed_at: int
+    def __init__(self, generation: _Optional[int] = ..., counts: _Optional[_Union[_routes_pb2.RouteCounts, _Mapping]] = ..., last_error_at_us: _Optional[int] = ..., seek_id: _Optional[int] = ..., repair: _Optional[_Union[RepairClaim, _Mapping]] = ..., rekeyed_at: _Optional[int] = ...) -> None: ...
 
 class StartReplayOp(_message.Message):
     __slots__ = ("name", "definition", "windows", "started_by")

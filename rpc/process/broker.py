@@ -449,6 +449,7 @@ class Broker:
                         node[Archive].problem or node[Archive].twins.problem or node[Archive].read_problem
                     ),
                     archive_damaged=lambda: len(node[Archive].damage.numbers),
+                    repairs=lambda: node.count_repairs(),  # noqa: PLW0108 - a service replaces the function.
                     waiting_erasures=lambda: len(node.waiting_erasures),
                     archive_cache=lambda: node.chunks.bytes,
                     spent_turns=lambda: node.pacer.spent_turns,

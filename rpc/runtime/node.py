@@ -107,6 +107,8 @@ class Node:
         )
         #: This maps each waiting route to its reason. It is only ever replaced, so any thread may read it.
         self.waiting_routes: dict[str, str] = {}
+        #: This counts the repairs of routes that this node holds. The routes' service replaces it.
+        self.count_repairs: Callable[[], int] = int
         #: The reason for each erasure that waits, by its number.
         self.waiting_erasures: dict[int, str] = {}
         #: The warnings of this node's latest purges, each with the number of its erasure.

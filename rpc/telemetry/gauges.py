@@ -133,6 +133,7 @@ class BrokerGauges:
     unlisted_bytes: int = 0
     running_erasures: int = 0
     waiting_erasures: int = 0
+    repairs: int = 0
     untracked_topics: int = 0
     needs_vacuum: bool = False
     timers: tuple[TopicTimers, ...] = ()
@@ -248,6 +249,12 @@ GAUGES = (
         lambda g: g.clock_ahead_s,
     ),
     _one("holdfast.raft.term", "{term}", "Current Raft term of this broker", lambda g: g.term),
+    _one(
+        "holdfast.route.repairs",
+        "{repair}",
+        "Repairs of routes and their previews that this broker runs, of at most 16",
+        lambda g: g.repairs,
+    ),
     _one("holdfast.erase.running", "{erase}", "Erases that have not finished", lambda g: g.running_erasures),
     _one(
         "holdfast.erase.waiting",

@@ -76,7 +76,9 @@ class GaugeSource:
         outboxes: Callable[[], Collection[monitoring_pb2.OutboxReport]] = tuple,
         noted: Callable[[str], Collection[tuple[str, float, float]]] = lambda _: (),
         certificates: Callable[[], Iterable[tuple[str, float]]] = tuple,
+        repairs: Callable[[], int] = int,
     ) -> None:
+        self._repairs = repairs
         self._noted = noted
         self._certificates = certificates
         self._archive_cache = archive_cache
@@ -115,6 +117,7 @@ class GaugeSource:
                     spent_turns=self._spent_turns(),
                     waiting_erasures=self._waiting_erasures(),
                     stalls=self._stalls(),
+                    repairs=self._repairs(),
                     archive_cache=self._archive_cache(),
                     archive_damaged=self._archive_damaged(),
                     archive_fails=bool(self._archive_problem())

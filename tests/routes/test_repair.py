@@ -130,6 +130,26 @@ async def test_keys_that_were_erased_from_the_target_stay_away(bus, monkeypatch,
     assert await copies(bus) == [0, *EVEN[3:]]
 
 
+async def test_an_erase_under_a_former_new_key_is_refused_with_a_start_that_works(bus):
+    await mend(bus, new_key="json.user")
+    await bus.erase("out", "u4")
+    await route(bus, WRONG)
+    await publish(bus, [22])
+    await bus.wait_for_route("r")
+    await route(bus, RIGHT)
+    with pytest.raises(FailedPreconditionError, match="new_key") as refusal:
+        await bus.repair_route("r", "earliest")
+    await bus.repair_route("r", refusal.value.message.split()[-1])
+    assert {4, 22} & set(await copies(bus)) == {22}
+
+
+async def test_a_letter_that_was_redriven_straight_to_the_target_is_present(bus):
+    await mend(bus, f"{WRONG} || json.n == 2 && json.absent", dead_letter="dead")
+    await bus.redrive_dead_letters("dead", to="out")
+    await bus.repair_route("r", "earliest")
+    assert await copies(bus) == EVEN
+
+
 async def test_a_record_that_was_published_after_the_erase_of_its_key_is_copied(bus):
     await mend(bus)
     await bus.erase("out", "k22")
@@ -230,6 +250,14 @@ async def test_a_forgotten_erasure_is_refused(bus, monkeypatch):
     monkeypatch.setattr("holdfast.storage.erasures.scan_definitions", lambda r, at=0: stock(r, max(at, 1)))
     with pytest.raises(FailedPreconditionError, match="erased"):
         await bus.repair_route("r", "earliest")
+
+
+async def test_the_repairs_that_the_leader_holds_are_counted(bus, small_steps, monkeypatch):
+    await mend(bus)
+    stock, nodes, counts = repairs.Repair.run, [], []
+    monkeypatch.setattr(repairs.Repair, "run", lambda self, s: nodes.append(self._node) or stock(self, s))
+    await bus.repair_route("r", "earliest", on_progress=lambda _: counts.append(nodes[0].count_repairs()))
+    assert (set(counts[:-1]), counts[-1]) == ({1}, 0)
 
 
 async def test_the_number_of_repairs_is_bounded(bus, monkeypatch):

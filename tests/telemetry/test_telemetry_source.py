@@ -151,6 +151,7 @@ async def test_subscriptions_and_waiting_status_calls_are_counted() -> None:
             status_waiting=lambda: 2,
             spent_turns=lambda: 5,
             stalls=lambda: 1,
+            repairs=lambda: 4,
         )()
-        assert (gauges.spent_turns, gauges.stalls) == (5, 1)
+        assert (gauges.spent_turns, gauges.stalls, gauges.repairs) == (5, 1, 4)
         assert (gauges.subscriptions, gauges.status_waiting) == (3, 2)

@@ -161,6 +161,10 @@ class Repairs:
         self._node = node
         self._idle: dict[Hashable, tuple[Repair, asyncio.TimerHandle]] = {}
         self._running = 0
+        node.count_repairs = self._count
+
+    def _count(self) -> int:
+        return self._running + len(self._idle)
 
     async def advance(
         self,
@@ -179,7 +183,7 @@ class Repairs:
         key = request.name, request.repair_id, request.dry_run
         # A call takes its repair out, so neither a failed call nor a concurrent retry continues it.
         repair = self._take(key)
-        if self._running + len(self._idle) >= _MAX_REPAIRS:
+        if self._count() >= _MAX_REPAIRS:
             raise OverloadedError(f"{_MAX_REPAIRS} repairs and previews of routes run; wait for one to end")
         self._running += 1
         try:
