@@ -208,6 +208,7 @@ def completed(message: bus_pb2.GroupDefinition, has: Definition | None = None) -
     The patterns leave out the dead-letter topic and, unless the caller names exclusions, what the group
     leaves out now. The default of the longest pause is not shorter than the first pause. The rate limit
     stays unless the caller gives another or 0, because clients before release 0.8 do not know it.
+    So does a start by append time, which clients before release 0.9 read as no start.
     """
     full = bus_pb2.GroupDefinition()
     full.CopyFrom(message)
@@ -215,6 +216,8 @@ def completed(message: bus_pb2.GroupDefinition, has: Definition | None = None) -
         full.exclude.patterns.extend(has.exclude)
     if has is not None and not full.HasField("rate_limit"):
         full.rate_limit, full.rate_limit_seconds = has.rate_limit, has.rate_limit_seconds
+    if has is not None and has.start_basis == "append" and not full.HasField("start"):
+        full.start.CopyFrom(has.start_time)
     if not full.rate_limit:
         full.ClearField("rate_limit")
         full.ClearField("rate_limit_seconds")

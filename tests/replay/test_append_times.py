@@ -168,3 +168,14 @@ async def test_an_expired_record_is_missing_only_if_its_time_is_credible(client,
     batches = client.replay_batches("scans", start=start, on_missed=missed.append)
     assert [it.first_offset async for it in batches] == [1]
     assert bool(missed) == is_missing
+
+
+async def test_an_update_by_a_client_that_cannot_read_a_start_by_append_time_keeps_it(client, moment):
+    await client.create_group("a", GroupDefinition(topics=["scans"], start=moment, time_basis="append"))
+    as_release_8 = bus_pb2.GroupDefinition(topics=["scans", "ahead"])
+    await client._connected.call(
+        Groups.PutGroup, groups_pb2.PutGroupRequest(name="a", definition=as_release_8), None
+    )
+    kept = (await client.group("a")).definition
+    assert (kept.start, kept.time_basis) == (moment, "append")
+    assert (await client.put_group("a", GroupDefinition(topics=["scans"]))).definition.start == "earliest"

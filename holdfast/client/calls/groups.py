@@ -337,6 +337,8 @@ class GroupCalls(Calls):
         )
         if definition.rate_limit is None and not request.create_only:
             request.definition.rate_limit = 0  # Without the field, the group would keep its limit.
+        if definition.start is None and not request.create_only:
+            request.definition.start.earliest = True  # Without the field, a start by append time would stay.
         await check_filter_level(self._connected, request.definition, timeout)
         request.start_position = await position_field(self._connected, definition.start, timeout)
         group = await self._connected.call(Groups.PutGroup, request, timeout)
