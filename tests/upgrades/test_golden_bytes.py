@@ -38,6 +38,10 @@ NAMES = (
     "quotas",
     "timers",
     "erasures",
+    "routes",
+    "replays",
+    "monitoring",
+    "changes",
     "log",
     "peer",
 )
