@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from holdfast import Change, Client
 from holdfast.common.group_position import GroupPosition
@@ -13,26 +14,34 @@ from holdfast.text.shell import command
 _SEARCHED = 1_000
 #: A change of only these values does not alter which records the target should have.
 _UNRELATED = {"dead_letter", "new_key"}
+_UNKNOWN_START = "the trail does not say where the former condition began, so you may need a later start"
+
+
+class Repair(NamedTuple):
+    """Holds a repair's command, and a warning if the command starts earlier than the mistake may have."""
+
+    command: str = ""
+    warning: str = ""
 
 
 async def advise_repair(bus: Client, name: str) -> str:
     """Return a sentence with the repair for a route whose condition is about to be replaced."""
-    began = _beginning(await _history(bus, name))
-    unknown = "" if began else " (the trail does not say where it began, so you may need a later start)"
-    return f"to copy what the former condition left out{unknown}, run: {_command(name, began)}"
+    repair = _repair(name, await _history(bus, name))
+    warning = repair.warning and f" ({repair.warning})"
+    return f"to copy what the former condition left out{warning}, run: {repair.command}"
 
 
-async def repairs_of(bus: Client, changes: Sequence[Change]) -> list[str]:
-    """Return the repair for each change of a route's condition, and an empty text for each other change."""
+async def repairs_of(bus: Client, changes: Sequence[Change]) -> list[Repair]:
+    """Return the repair for each change of a route's condition, and an empty one for each other change."""
     histories: dict[str, list[Change]] = {}
-    repairs = [""] * len(changes)
+    repairs = [Repair()] * len(changes)
     for at, change in enumerate(changes):
         if change.action == "set route" and change.former_position and "where" in _changed(change):
             if change.name not in histories:
                 histories[change.name] = await _history(bus, change.name)
             history = histories[change.name]
             earlier = history[history.index(change) + 1 :] if change in history else []
-            repairs[at] = _command(change.name, _beginning(earlier))
+            repairs[at] = _repair(change.name, earlier)
     return repairs
 
 
@@ -55,5 +64,6 @@ def _changed(change: Change) -> set[str]:
     return {*change.before, *change.after}
 
 
-def _command(name: str, began: GroupPosition | None) -> str:
-    return command("route repair", name, from_=began or "earliest")
+def _repair(name: str, history: Iterable[Change]) -> Repair:
+    began = _beginning(history)
+    return Repair(command("route repair", name, from_=began or "earliest"), "" if began else _UNKNOWN_START)

@@ -339,6 +339,16 @@ def test_the_printed_repair_starts_where_the_replaced_condition_began(wrongly, t
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("known", [True, False])
+def test_a_printed_repair_warns_if_its_start_is_unknown(wrongly, monkeypatch, known):
+    if not known:
+        monkeypatch.setattr("holdfast.operations.repair_advice._beginning", lambda history: None)
+    changed = wrongly(f"route set r -t in --to out --where '{RIGHT}'").err
+    for printed in (changed, wrongly("changes -n 1").out):
+        assert ("--from earliest" in printed, "may need a later start" in printed) == (not known, not known)
+
+
+@pytest.mark.slow
 def test_the_question_of_a_seek_counts_the_duplicates_and_names_the_repair(wrongly):
     (question,) = wrongly("route seek r --to earliest", answer=False, status=1).questions
     assert "copies 2 records a second time; `holdfast route repair r --from" in question

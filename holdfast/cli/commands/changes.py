@@ -14,6 +14,7 @@ from holdfast.common.feature_levels import FORMER_VALUES
 
 if TYPE_CHECKING:
     from holdfast import Change
+    from holdfast.operations.repair_advice import Repair
 
 _EMPTY = (
     "; a cluster without security keeps 90 days of changes, "
@@ -51,7 +52,7 @@ def changes(
     )
 
 
-def _lines(change: Change, repair: str) -> Iterator[str]:
+def _lines(change: Change, repair: Repair) -> Iterator[str]:
     # An action such as "allow" or "erase" does not say what kind of object it names.
     kind = change.kind if change.name and change.kind not in change.action.split() else ""
     what = " ".join(filter(None, (change.action, kind and f"({kind})", change.name)))
@@ -60,11 +61,14 @@ def _lines(change: Change, repair: str) -> Iterator[str]:
     yield from (f"  undo: {each}" for each in change.undo)
     if change.note:
         yield f"  {change.note}"
-    if repair:
-        yield f"  repair: {repair}"
+    if repair.command:
+        yield f"  repair: {repair.command}"
+    if repair.warning:
+        yield f"  {repair.warning}"
 
 
-def _as_dict(change: Change, repair: str) -> dict[str, Any]:
+def _as_dict(change: Change, repair: Repair) -> dict[str, Any]:
     positions = attributes(change, "former_position position")
     facts = attributes(change, "time who address action kind name before after details undo note offset")
-    return facts | {"repair": repair or None} | {name: at and str(at) for name, at in positions.items()}
+    facts |= {"repair": repair.command or None, "repair_warning": repair.warning or None}
+    return facts | {name: at and str(at) for name, at in positions.items()}
