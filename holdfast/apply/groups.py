@@ -138,7 +138,8 @@ class Groups(Kind):
         found = []
         with suppress(errors.UnknownGroupError):
             if change.before is not None and change.before.get("where") != change.after.get("where"):
-                found.append((await before_filter_change(bus, change.keys[1])).advice)
+                former = await before_filter_change(bus, change.keys[1], change.after.get("where"))
+                found.append(former.advice)
             if (await bus.group(change.keys[1])).members:
                 super().check(change.before, change.wanted)
                 if lost := [key for key in change.reset if change.after.get(key) != change.reset[key]]:

@@ -24,9 +24,13 @@ async def before_seek(bus: Client, name: str, **chosen: object) -> Former:
     return await _read(bus, name, lambda at: f"to move back: {command('group seek', name, to=at, **chosen)}")
 
 
-async def before_filter_change(bus: Client, name: str) -> Former:
-    """Return the way to the records that a wrong filter will skip."""
-    words = "to get the records that a filter skips from now on, correct the filter and run"
+async def before_filter_change(bus: Client, name: str, where: object) -> Former:
+    """Return the way to the records that a wrong filter will skip. ``where`` is the new filter, if any."""
+    words = (
+        "to get the records that a filter skips from now on, correct the filter and run"
+        if where
+        else "to return to the present position"
+    )
     return await _read(bus, name, lambda at: f"{words}: {command('group seek', name, to=at)}")
 
 

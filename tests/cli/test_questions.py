@@ -168,6 +168,13 @@ def test_new_questions_are_asked_only_in_a_terminal_and_only_if_needed(shop):
 
 
 @pytest.mark.slow
+def test_the_removal_of_a_filter_gives_no_advice_to_correct_it(shop):
+    assert "correct the filter" in shop("group update idle --where 'json.n >= 9'").err
+    removed = shop("group update idle --where none").err
+    assert "to return to the present position: holdfast group seek idle" in removed
+
+
+@pytest.mark.slow
 def test_a_route_asks_only_in_a_terminal_and_only_for_another_filter(shop):
     line = "route set copy -t orders --to copies"
     assert "it would skip 6" in shop(f"{line} --where 'json.n > 5'").err

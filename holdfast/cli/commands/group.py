@@ -127,7 +127,7 @@ def update(session: Session, name: Group, backoff: Backoff = None, yes: Yes = Fa
     refilters = _confirm_update(session, name, changes, yes)
 
     async def work(bus: Client) -> Result:
-        former = await before_filter_change(bus, name) if refilters else None
+        former = await before_filter_change(bus, name, changes.get("where")) if refilters else None
         if former is not None:
             note(former.advice)
         group = await retry_if_redefined(lambda: _update(bus, name, changes, session.timeout))
