@@ -480,3 +480,13 @@ async def test_an_end_before_the_start_an_unknown_group_and_an_empty_window():
 def test_on_replay_is_checked_when_the_handler_is_defined(options):
     with pytest.raises(InvalidArgumentError, match="on_replay"):
         holdfast.subscriber("orders", group="billing", **options)
+
+
+async def test_a_replay_begins_without_a_burst():
+    seen = []
+    async with TestBus() as bus:
+        bus.include(billing(seen))
+        await publish(bus, range(30))
+        await bus.start_replay("fix", "billing", start="earliest", rate=200)
+        await bus.advance(0.02)
+        assert 1 <= len(of(seen, "fix")) <= 6

@@ -110,7 +110,7 @@ class Loading:
                     found = read_topics(reader, rows.definition)
                 except (UnknownTopicError, LimitExceededError) as error:
                     found = error
-                found = self._take_replay(reader, rows, found)
+                found = self._take_replay(reader, rows, found, now)
         self.wanted_at = None
         topics = {} if isinstance(found, HoldfastError) else found
         state.outdated = self._rebuild_reason(rows)
@@ -143,7 +143,7 @@ class Loading:
         state.rebalance_due = True
 
     def _take_replay(
-        self, reader: Reader, rows: GroupRows, topics: dict[int, TopicRow] | HoldfastError
+        self, reader: Reader, rows: GroupRows, topics: dict[int, TopicRow] | HoldfastError, now: float
     ) -> dict[int, TopicRow] | HoldfastError:
         """Load the replay that the group offers or serves, and return the topics that the group reads."""
         state, own = self.state, replay_of(self.state.name)
@@ -152,7 +152,7 @@ class Loading:
             self._notifications.offer(offer_of(reader, rows.replay, state.offer))
             return topics
         if state.replay is None:
-            state.replay = Replaying(replay)
+            state.replay = Replaying(replay, now)
             state.offer = bus_pb2.ReplayOffer(name=replay.name, id=replay.row.id)
         state.replay.follow(replay.row)
         # The replay's own definition may be outdated, because only the latest replay follows its group.

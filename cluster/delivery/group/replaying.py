@@ -5,7 +5,7 @@ from __future__ import annotations
 from holdfast.cluster.delivery.group.partitions import GroupPartitions
 from holdfast.cluster.delivery.group.replay_filter import ReplayFilter
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.partition.limiter import Limiter
+from holdfast.cluster.delivery.partition.limiter import WHOLE, Limiter
 from holdfast.cluster.delivery.partition.rates import Rate
 from holdfast.cluster.state.replay_view import StoredReplay, find_replay, progress_of
 from holdfast.storage.port import Reader
@@ -39,13 +39,17 @@ class Replaying:
         limiter: holds the replay to its own rate.
     """
 
-    def __init__(self, replay: StoredReplay) -> None:
+    def __init__(self, replay: StoredReplay, now: float) -> None:
         self.filter = ReplayFilter(replay.row.definition)
         self.ends = {window.topic_id: list(window.ends) for window in replay.row.windows}
         self.with_gaps = {(window.topic_id, n) for window in replay.row.windows for n in window.gaps}
         self._starts = {window.topic_id: list(window.starts) for window in replay.row.windows}
         self.is_paused = False
         self.limiter = Limiter()
+        self.follow(replay.row)
+        # A replay promises never to exceed its rate, so neither its start nor a new leader brings a burst.
+        self.limiter.advance(now)
+        self.limiter.forgo_burst(WHOLE)
         self._open = [(topic, number) for topic, ends in self.ends.items() for number in range(len(ends))]
 
     def covers(self, key: PartitionKey, offset: int) -> bool:

@@ -171,6 +171,10 @@ class Limiter:
         if retries or claimant in self._retried:
             self._count_retries(self._retried.setdefault(claimant, {}), account, firsts, retries)
 
+    def forgo_burst(self, account: int) -> None:
+        """Let an unused account begin with one record instead of a whole burst."""
+        self._history.spend(account, self.rate, self.now, self.rate.burst - 1)
+
     def begin(self, account: int) -> None:
         """Count one more leased record."""
         self.held[account] = self.held.get(account, 0) + 1
