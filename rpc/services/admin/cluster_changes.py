@@ -295,15 +295,16 @@ class MembershipService(Service):
             peers = (peer for peer in self._engine.status().peers if peer.node_id == standby.node_id)
             return (confirmed() or 0) >= end and any(peer.keeps_up for peer in peers)
 
-        if not await self._comes_about(lambda: (confirmed() or 0) >= end, _CATCH_UP_S):
-            if confirmed() is None:
-                return "cannot be reached; start it, repair the network, or remove it"
-            return f"is more than {_CATCH_UP_S:.0f} s behind; `holdfast cluster status` shows its lag"
-        # In an idle cluster, even a frozen standby has the whole log. So the standby must also answer a call.
+        has_caught_up = await self._comes_about(lambda: (confirmed() or 0) >= end, _CATCH_UP_S)
+        if confirmed() is None:
+            return "cannot be reached; start it, repair the network, or remove it"
+        # A frozen standby keeps its link, and lacks at most the newest entries. So it must answer a call.
         try:
             found = await self._ask(standby.client, _ANSWER_S)
         except FailedPreconditionError:
             return f"does not answer at {standby.client}; restart it, repair the network, or remove it"
+        if not has_caught_up:
+            return f"is more than {_CATCH_UP_S:.0f} s behind; `holdfast cluster status` shows its lag"
         for _ in range(_PROBES):
             # To measure how fast the standby follows even in an idle cluster, write a no-op entry.
             await self._bridge.submit(encode_op(log_pb2.Op(settle_objects={})), _ANSWER_S)
