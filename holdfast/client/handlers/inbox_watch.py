@@ -48,7 +48,9 @@ class Sighting(NamedTuple):
 
 def sighting_of(record: Record) -> Sighting | None:
     """Find the running call of a record; return None outside of handlers. Any thread may ask."""
-    watch: InboxWatch | None = getattr(record[SUBSCRIPTION_FIELD], "inbox_watch", None)
+    # A program's test may pass a stand-in that has only the attributes of a record.
+    source = record[SUBSCRIPTION_FIELD] if isinstance(record, tuple) else None
+    watch: InboxWatch | None = getattr(source, "inbox_watch", None)
     return None if watch is None else watch.find(record)
 
 
