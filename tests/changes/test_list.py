@@ -21,6 +21,7 @@ def stored(test):
         return b"".join(row.message for row in changes.oldest(reader))
 
 
+@pytest.mark.quick
 async def test_a_change_says_from_what_and_to_what(bus, test):  # noqa: F811
     await test.advance(60)
     await bus.change_topic("orders", retention_ms=3_600_000)

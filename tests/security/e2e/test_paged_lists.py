@@ -34,6 +34,7 @@ VOLATILE = {"as_of_us", "applied_index"}
 #: The requests for each list. The test adds a limit and follows the cursors.
 REQUESTS = {
     "Archive/ListUnknownObjects": [{}],
+    "Changes/ListChanges": [{}, {"name": "b.own"}, {"name": "a.secret"}],
     "Delays/ListDelayed": [{"topic": "b.own"}, {"topic": DEAD}],
     "Groups/DiscardDeadLetters": [{"topic": DEAD}],
     "Groups/GetLag": [{}, {"group": "b.own"}, {"after": "c.secret/4/0"}, {"after": "d.own"}],
