@@ -112,6 +112,9 @@ class GroupLimits:
 
     def sent(self, session: Session, fetched: Fetched | None) -> None:
         """Count the records that a member's fetch has found, which ends the turns of the tenants."""
+        if self._shared.tenants.is_on and len(self._shared.groups) > 1:
+            # A fetch that ran out of credits has not asked for more, but its records still compete.
+            self._queue_for_limits()
         self._shared.tenants.end_turns(self._tenants.claimant)
         if fetched is not None and fetched.records:
             for limiter in self._rates:
@@ -145,10 +148,13 @@ class GroupLimits:
     def _await_slot(self, session: Session) -> None:
         """Let a replay wait for a member's slot, and meanwhile for the tenants that are at their limit."""
         self._shared.awaits_slot[session.member] = session
-        for partition in self._state.partitions.busy.values():
-            partition.flow.queue_for_limits()
+        self._queue_for_limits()
         if len(self._shared.awaits_slot) >= len(self._claimants):
             self._shared.tenants.end_turns(self._tenants.claimant)
+
+    def _queue_for_limits(self) -> None:
+        for partition in self._state.partitions.busy.values():
+            partition.flow.queue_for_limits()
 
     def _most_held(self, session: Session) -> int:
         """Return how many more records a member may hold, whatever the limiters say."""
