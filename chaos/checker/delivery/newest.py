@@ -60,10 +60,10 @@ def _is_over(flow: Flow, later: Handed, earlier: Handed) -> bool:
     story = flow.stories[later.offset]
     if later.offset in flow.unsure or story.dead or flow.stories[earlier.offset].restored:
         return False
-    if (
-        _first_settled(story) < _first_settled(flow.stories[earlier.offset])
-        and flow.group.ordering == "partition"
-    ):
+    # If one transaction named both records, only another transaction of the member can have split them.
+    is_split = not set(story.used).isdisjoint(flow.stories[earlier.offset].used)
+    is_first = _first_settled(story) < _first_settled(flow.stories[earlier.offset])
+    if (is_first or is_split) and flow.group.ordering == "partition":
         return False  # A member may settle the records of its partition out of order.
     acks = [told for told in story.told if told.outcome == "ack" and told.confirmed is not None]
     is_settled = any(rest.floor > later.offset for rest in flow.rest) and not flow.discards
