@@ -66,7 +66,7 @@ def test_the_checker_finds_a_node_that_reports_a_wrong_lag(monkeypatch: pytest.M
         return lag._replace(records=lag.records + 1, oldest_append_us=1) if calls % 7 == 0 else lag
 
     monkeypatch.setattr(LagReader, "_flow", flow)
-    assert "lag-wrong" in {violation.promise for violation in run(_plan(3)).violations}
+    assert "lag-wrong" in {violation.promise for violation in run(_plan(4)).violations}
 
 
 @pytest.mark.slow

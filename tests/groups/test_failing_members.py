@@ -84,7 +84,7 @@ def test_the_checker_finds_a_leader_that_ignores_claims(monkeypatch: pytest.Monk
     monkeypatch.setattr(Flow, "hold", hold)
     found = {
         violation.promise
-        for seed in (32, 57, 246)
+        for seed in (13, 32, 57)
         for violation in run(replace(make_plan(seed, changes=False), guests=("workers",))).violations
     }
     assert found & {"key-overlap", "partition-order"}

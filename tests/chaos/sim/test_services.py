@@ -85,11 +85,12 @@ def test_a_buried_loop_unwinds_its_tasks_and_runs_nothing_more() -> None:
 
 
 def test_publish_consume_and_replay_through_a_leaders_crash(stage: Stage) -> None:
-    values = [b"v%d" % number for number in range(60)]
+    values, created = [b"v%d" % number for number in range(60)], asyncio.Event()
 
     async def publish(process: ClientProcess) -> list[int]:
         async with process.client(OPTIONS) as bus:
             await bus.create_topic("t", partitions=1)
+            created.set()
             acks = []
             for value in values:
                 acks.append((await bus.publish("t", value)).offset)
@@ -112,6 +113,7 @@ def test_publish_consume_and_replay_through_a_leaders_crash(stage: Stage) -> Non
 
     publisher, consumer, reader = (stage.program(name) for name in ("p", "c", "r"))
     publishing = publisher.loop.create_task(publish(publisher))
+    assert stage.sim.run_until(created.is_set, 10)
     stage.sim.run_for(0.5)
     consuming = consumer.loop.create_task(consume(consumer))
     stage.sim.run_for(0.5)
