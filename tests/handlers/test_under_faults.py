@@ -17,7 +17,7 @@ from holdfast.client.consuming.membership import Membership
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 
 #: In order with hooks, by key, in no order; by transactions, at most once; batches and single records.
-SEEDS = (2, 5, 6, 7, 13, 24, 28, 60, 97, 107)
+SEEDS = (2, 5, 6, 7, 13, 14, 24, 28, 60, 97, 107)
 #: This seed draws a group that is ordered by key, and leaves the prefetch to its workers.
 RUSH_SEED = 7
 
