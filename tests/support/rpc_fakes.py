@@ -137,7 +137,10 @@ def make_node(engine: FakeEngine, clock: Any = None, emit: Any = None, **setting
     """A node over a fake engine, with these sections of the settings."""
     found = Settings(node_id="n1", **settings)
     parts = (engine.store, engine.bridge, engine, clock or SystemClock())
-    return Node(found, Topology(found), *parts, "1", events=emit)
+    node = Node(found, Topology(found), *parts, "1", events=emit)
+    # This engine never raises its level by itself, so a change would wait for that in vain, in real time.
+    node.level._upgrades = True
+    return node
 
 
 class Served:
