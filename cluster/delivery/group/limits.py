@@ -42,6 +42,11 @@ class GroupLimits:
         replay = self._state.replay
         return (self._shared.whole,) if replay is None else (replay.limiter, self._shared.whole)
 
+    @property
+    def _is_off(self) -> bool:
+        """Tell whether no limit can apply, so that the usual group pays nothing for limits in a fetch."""
+        return not (self._is_replay or self._shared.whole.is_on or self._shared.tenants.is_on)
+
     # -- streams ------------------------------------------------------------
 
     def add(self, session: Session) -> None:
@@ -87,6 +92,8 @@ class GroupLimits:
 
     def allowance(self, session: Session, wanted: int, now: float) -> int:
         """Return how many of the wanted records a member may be sent now. A refused member is woken later."""
+        if self._is_off:
+            return wanted
         self.advance(now)
         claimant = self._claimants[session]
         wanted = min(wanted, most := self._most_held(session))
@@ -108,10 +115,14 @@ class GroupLimits:
 
     def retries_first(self, session: Session) -> int:
         """Return how many retries may go before first attempts in a member's next delivery."""
+        if self._is_off:
+            return UNLIMITED
         return min(limiter.retries_first(WHOLE, self._claimants[session]) for limiter in self._rates)
 
     def sent(self, session: Session, fetched: Fetched | None) -> None:
         """Count the records that a member's fetch has found, which ends the turns of the tenants."""
+        if self._is_off:
+            return
         if self._shared.tenants.is_on and len(self._shared.groups) > 1:
             # A fetch that ran out of credits has not asked for more, but its records still compete.
             self._queue_for_limits()
@@ -126,6 +137,8 @@ class GroupLimits:
 
     def end_fetch(self, session: Session, now: float, *, keeps_turn: bool) -> None:
         """Pass on what a member has left of the rates."""
+        if self._is_off:
+            return
         if not keeps_turn and (claimant := self._claimants.get(session)) is not None:
             for limiter in self._rates:
                 limiter.end_turns(claimant)
