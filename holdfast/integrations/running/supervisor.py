@@ -109,7 +109,8 @@ class _Process:
         self._channel, channel = socket.socketpair()
         lifeline, self._lifeline = os.pipe()
         self._start_pipe, start_pipe = os.pipe()
-        os.set_blocking(self._start_pipe, False)
+        if sys.platform != "win32":
+            os.set_blocking(self._start_pipe, False)
         self._channel.sendall(_REPORT)
         self._channel.setblocking(False)
         variables = {CHANNEL: str(channel.fileno()), NUMBER: str(number), _START_PIPE: str(start_pipe)}
