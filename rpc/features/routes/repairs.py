@@ -44,9 +44,11 @@ class Start(NamedTuple):
 class Repair:
     """Takes one census and then copies what is missing. After any failure, only a new one is safe."""
 
-    def __init__(self, node: Node, route: StoredRoute, census: Census, start: Start, dry_run: bool) -> None:
+    def __init__(
+        self, node: Node, route: StoredRoute, census: Census, start: Start, request: pb.RepairRouteRequest
+    ) -> None:
         self._node, self._route, self._census, self._start = node, route, census, start
-        self._dry_run = dry_run
+        self._id, self._dry_run = request.repair_id, request.dry_run
         self._term = node.bridge.progress.term
         self._cursor: RepairCursor | None = None
         self._sources = Sources()
@@ -128,7 +130,7 @@ class Repair:
         if self.is_current():
             return
         with self._node.store.read() as reader:
-            if progress_of(reader, self._route.name).repair.id != int(self._census.mark[1], 16):
+            if progress_of(reader, self._route.name).repair.id != self._id:
                 raise repair_ended(self._route.name)
         raise UnavailableError(f"the repair of route {self._route.name!r} must begin again; retry this call")
 
@@ -240,4 +242,4 @@ class Repairs:
             rule = Rule(name, definition, target, node.copy_limits, sources, node.schemas.get(reader, target))
             binding = Binding(generation, sources, target, existing.get(definition.dead_letter_topic))
             census = Census(reader, rule, binding, start.offsets, (LATE, b"%016x" % request.repair_id))
-        return Repair(node, route, census, start, request.dry_run)
+        return Repair(node, route, census, start, request)
