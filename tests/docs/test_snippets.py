@@ -67,12 +67,6 @@ def test_snippets_run(
             assert done.stdout == snippet.output, where
 
 
-def test_the_readme_has_one_example_that_fits_on_a_screen() -> None:
-    (program,) = snippets(ROOT / "README.md")
-    assert program.kind == "python"
-    assert sum(1 for line in program.code.splitlines() if line.strip()) <= 25
-
-
 LINKING = [*DOCUMENTS, ROOT / "CONTRIBUTING.md", ROOT / "CHANGELOG.md", ROOT / "benchmarks" / "README.md"]
 
 

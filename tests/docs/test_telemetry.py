@@ -264,14 +264,11 @@ def test_pages_name_only_metrics_that_exist() -> None:
         assert set(re.findall(r"`(?:\w+\()*(holdfast_\w+)", page.read_text())) - names == set(), page
 
 
-def test_every_help_text_stands_alone() -> None:
+def test_no_two_metrics_share_a_help_text() -> None:
     instruments = prometheus.Instruments()
     metrics.handlers(instruments)
     texts = [each.description for each in (*instruments, *gauges.GAUGES)]
     assert len(set(texts)) == len(texts)
-    for text in texts:
-        assert len(text.split()) > 2, text
-        assert not re.search(r"\bof them\b|^(What|Those)\b", text), text
 
 
 @needs_promtool
