@@ -67,7 +67,13 @@ def test_snippets_run(
             assert done.stdout == snippet.output, where
 
 
-LINKING = [*DOCUMENTS, ROOT / "CONTRIBUTING.md", ROOT / "CHANGELOG.md", ROOT / "benchmarks" / "README.md"]
+LINKING = [
+    *DOCUMENTS,
+    ROOT / "CONTRIBUTING.md",
+    ROOT / "CHANGELOG.md",
+    *sorted(ROOT.glob("benchmarks/*.md")),
+    *sorted(ROOT.glob("tests/*.md")),
+]
 
 
 @pytest.mark.parametrize("document", LINKING, ids=lambda d: str(d.relative_to(ROOT)))

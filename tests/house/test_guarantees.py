@@ -18,7 +18,7 @@ from holdfast.rpc.settings import Settings
 
 ROOT = Path(__file__).resolve().parents[2]
 GUARANTEES = (ROOT / "docs" / "understand" / "guarantees.md").read_text()
-PAGE = (ROOT / "docs" / "contribute" / "promise-tests.md").read_text()
+PAGE = (ROOT / "tests" / "promise-tests.md").read_text()
 TARGETS = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
 PATHS = sorted(set(re.findall(r"`((?:tests|chaos|cluster|storage|rpc|holdfast|docs)/[^`\s]+)`", PAGE)))
 
