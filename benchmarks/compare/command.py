@@ -26,9 +26,9 @@ QUICK = Parameters(most_bytes=60_000_000, times=100)
 
 _ROOT = Path(__file__).resolve().parents[2]
 #: What ``--write`` rewrites.
-PAGE = _ROOT / "docs" / "understand" / "performance.md"
+PAGE = _ROOT / "benchmarks" / "comparison.md"
 RAW = _ROOT / "benchmarks" / "results" / "compare.json"
-CHART = _ROOT / "docs" / "understand" / "compare.svg"
+CHART = _ROOT / "benchmarks" / "results" / "compare.svg"
 
 
 def _names(known: Collection[str]) -> Callable[[str], list[str]]:
@@ -59,7 +59,7 @@ OPTIONS = (
     Option("--failovers", 20, quick=2, type=_positive, help="kills per system in all"),
     Option("--json", type=Path, metavar="FILE", help="write everything, also as it comes"),
     Option("--chart", type=Path, metavar="FILE", help="write the SVG"),
-    Option("--write", action="store_true", help="renew the page about performance, its chart and its data"),
+    Option("--write", action="store_true", help="renew benchmarks/comparison.md, its chart and its data"),
     Option("--directory", type=Path, help="for the nodes' data; on the disk to be measured"),
     Option("--render", type=Path, metavar="FILE", help="run nothing; report what --json wrote"),
 )

@@ -1,4 +1,4 @@
-"""The report of a run, and its place on the page about performance."""
+"""The report of a run, and its place in ``benchmarks/comparison.md``."""
 
 from __future__ import annotations
 
