@@ -19,6 +19,21 @@ histograms, the labels follow the word "by". Only the leader reports the gauges 
 named replays and timers. [Monitoring](../operate/monitoring.md) says how to turn metrics on.
 
 """
+_SERIES = """
+### Time series
+
+Most counters appear only after their first increment. However, the counters of settled records, dead
+letters and published records appear at once, with the value 0. When you delete a group or topic, its time
+series disappear within about two minutes.
+
+To keep scrapes cheap, a broker limits the number of its time series:
+
+* At most 1,000 groups and 1,000 topics have their own series. `holdfast_metrics_left_out` counts the
+  others.
+* `holdfast_group_lag` covers at most 1,000 partitions, and `holdfast_group_lag_truncated` counts the rest.
+  Groups with members have priority, followed by groups that are behind.
+* With more than 1,000 partitions, the reported sizes of topics can be a minute out of date.
+"""
 _CONSOLE = """
 ## The console
 
@@ -37,6 +52,7 @@ def page() -> str:
     return (
         _BROKERS
         + markdown.table(("metric", "kind", "meaning"), sorted(_of_brokers()))
+        + _SERIES
         + _CONSOLE
         + markdown.table(
             ("metric", "meaning"), [(f"`{name}`", text) for name, text in console.DESCRIPTIONS.items()]
