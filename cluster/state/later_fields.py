@@ -40,6 +40,7 @@ from holdfast.common.feature_levels import (
     TENANTS,
     TRACEBACKS,
     TWINS,
+    WITHDRAWALS,
     WORKER_OPTIONS,
     Feature,
 )
@@ -82,6 +83,9 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.RetryItem.traceback": TRACEBACKS,
     "holdfast.v1.SettleOp.erased_at": ERASE,
     "holdfast.v1.EraseStepOp.swap": ARCHIVE,
+    "holdfast.v1.EraseStepOp.late_copies": WITHDRAWALS,
+    "holdfast.v1.Erasure.withdrawal": WITHDRAWALS,
+    "holdfast.v1.Erasure.withdrawal_hash": WITHDRAWALS,
     "holdfast.v1.OpenObjectOp.salt": TWINS,
     "holdfast.v1.TransactOp.delays": DELAYS,
     "holdfast.v1.TransactOp.routed": ROUTED_REDRIVES,

@@ -1,7 +1,8 @@
+from holdfast.v1 import bus_pb2 as _bus_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Optional as _Optional
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -22,7 +23,14 @@ class EraseRequest(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., keys: _Optional[_Iterable[bytes]] = ..., erase_id: _Optional[bytes] = ..., wait_ms: _Optional[int] = ..., resume: _Optional[bytes] = ...) -> None: ...
 
 class EraseResponse(_message.Message):
-    __slots__ = ("erase_id", "finished", "records", "delayed", "searched", "total", "topics", "other_topics", "unconfirmed_brokers", "hidden_topics", "resume", "problem", "purged_objects", "warnings")
+    __slots__ = ("erase_id", "finished", "records", "delayed", "searched", "total", "topics", "other_topics", "unconfirmed_brokers", "hidden_topics", "resume", "problem", "purged_objects", "warnings", "records_by_topic", "late_copies")
+    class RecordsByTopicEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     ERASE_ID_FIELD_NUMBER: _ClassVar[int]
     FINISHED_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +45,8 @@ class EraseResponse(_message.Message):
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     PURGED_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_BY_TOPIC_FIELD_NUMBER: _ClassVar[int]
+    LATE_COPIES_FIELD_NUMBER: _ClassVar[int]
     erase_id: bytes
     finished: bool
     records: int
@@ -51,16 +61,106 @@ class EraseResponse(_message.Message):
     problem: str
     purged_objects: int
     warnings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ..., problem: _Optional[str] = ..., purged_objects: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+    records_by_topic: _containers.ScalarMap[str, int]
+    late_copies: int
+    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ..., problem: _Optional[str] = ..., purged_objects: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., records_by_topic: _Optional[_Mapping[str, int]] = ..., late_copies: _Optional[int] = ...) -> None: ...
 
 class Erasure(_message.Message):
-    __slots__ = ("erase_id", "topics", "patterns", "key_hashes")
+    __slots__ = ("erase_id", "topics", "patterns", "key_hashes", "withdrawal", "withdrawal_hash")
     ERASE_ID_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     PATTERNS_FIELD_NUMBER: _ClassVar[int]
     KEY_HASHES_FIELD_NUMBER: _ClassVar[int]
+    WITHDRAWAL_FIELD_NUMBER: _ClassVar[int]
+    WITHDRAWAL_HASH_FIELD_NUMBER: _ClassVar[int]
     erase_id: bytes
     topics: _containers.RepeatedScalarFieldContainer[str]
     patterns: _containers.RepeatedScalarFieldContainer[str]
     key_hashes: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, erase_id: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., key_hashes: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    withdrawal: Withdrawal
+    withdrawal_hash: bytes
+    def __init__(self, erase_id: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., key_hashes: _Optional[_Iterable[bytes]] = ..., withdrawal: _Optional[_Union[Withdrawal, _Mapping]] = ..., withdrawal_hash: _Optional[bytes] = ...) -> None: ...
+
+class GetWithdrawalScopeRequest(_message.Message):
+    __slots__ = ("topic",)
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    def __init__(self, topic: _Optional[str] = ...) -> None: ...
+
+class WithdrawalScope(_message.Message):
+    __slots__ = ("cut", "topics", "skipped", "hidden_topics")
+    CUT_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
+    HIDDEN_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    cut: _bus_pb2.Cut
+    topics: _containers.RepeatedCompositeFieldContainer[CoveredTopic]
+    skipped: _containers.RepeatedCompositeFieldContainer[SkippedTopic]
+    hidden_topics: int
+    def __init__(self, cut: _Optional[_Union[_bus_pb2.Cut, _Mapping]] = ..., topics: _Optional[_Iterable[_Union[CoveredTopic, _Mapping]]] = ..., skipped: _Optional[_Iterable[_Union[SkippedTopic, _Mapping]]] = ..., hidden_topics: _Optional[int] = ...) -> None: ...
+
+class CoveredTopic(_message.Message):
+    __slots__ = ("name", "id", "created_at_us", "sources", "has_dead_letters", "foreign_routes")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    CREATED_AT_US_FIELD_NUMBER: _ClassVar[int]
+    SOURCES_FIELD_NUMBER: _ClassVar[int]
+    HAS_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    FOREIGN_ROUTES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    id: int
+    created_at_us: int
+    sources: _containers.RepeatedScalarFieldContainer[str]
+    has_dead_letters: bool
+    foreign_routes: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., created_at_us: _Optional[int] = ..., sources: _Optional[_Iterable[str]] = ..., has_dead_letters: bool = ..., foreign_routes: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class SkippedTopic(_message.Message):
+    __slots__ = ("name", "reason")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    reason: str
+    def __init__(self, name: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
+
+class WithdrawRequest(_message.Message):
+    __slots__ = ("withdrawal", "erase_id", "wait_ms")
+    WITHDRAWAL_FIELD_NUMBER: _ClassVar[int]
+    ERASE_ID_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    withdrawal: Withdrawal
+    erase_id: bytes
+    wait_ms: int
+    def __init__(self, withdrawal: _Optional[_Union[Withdrawal, _Mapping]] = ..., erase_id: _Optional[bytes] = ..., wait_ms: _Optional[int] = ...) -> None: ...
+
+class Withdrawal(_message.Message):
+    __slots__ = ("cut", "topics", "window_from", "window_to")
+    CUT_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    WINDOW_FROM_FIELD_NUMBER: _ClassVar[int]
+    WINDOW_TO_FIELD_NUMBER: _ClassVar[int]
+    cut: _bus_pb2.Cut
+    topics: _containers.RepeatedCompositeFieldContainer[WithdrawnTopic]
+    window_from: str
+    window_to: str
+    def __init__(self, cut: _Optional[_Union[_bus_pb2.Cut, _Mapping]] = ..., topics: _Optional[_Iterable[_Union[WithdrawnTopic, _Mapping]]] = ..., window_from: _Optional[str] = ..., window_to: _Optional[str] = ...) -> None: ...
+
+class WithdrawnTopic(_message.Message):
+    __slots__ = ("name", "id", "blocks")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    BLOCKS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    id: int
+    blocks: _containers.RepeatedCompositeFieldContainer[OffsetBlock]
+    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., blocks: _Optional[_Iterable[_Union[OffsetBlock, _Mapping]]] = ...) -> None: ...
+
+class OffsetBlock(_message.Message):
+    __slots__ = ("partition", "first_offset", "bits")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    BITS_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    first_offset: int
+    bits: bytes
+    def __init__(self, partition: _Optional[int] = ..., first_offset: _Optional[int] = ..., bits: _Optional[bytes] = ...) -> None: ...

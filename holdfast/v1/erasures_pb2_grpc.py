@@ -44,6 +44,16 @@ class ErasuresStub(object):
                 request_serializer=holdfast_dot_v1_dot_erasures__pb2.EraseRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_erasures__pb2.EraseResponse.FromString,
                 _registered_method=True)
+        self.GetWithdrawalScope = channel.unary_unary(
+                '/holdfast.v1.Erasures/GetWithdrawalScope',
+                request_serializer=holdfast_dot_v1_dot_erasures__pb2.GetWithdrawalScopeRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_erasures__pb2.WithdrawalScope.FromString,
+                _registered_method=True)
+        self.Withdraw = channel.unary_unary(
+                '/holdfast.v1.Erasures/Withdraw',
+                request_serializer=holdfast_dot_v1_dot_erasures__pb2.WithdrawRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_erasures__pb2.EraseResponse.FromString,
+                _registered_method=True)
 
 
 class ErasuresServicer(object):
@@ -66,6 +76,23 @@ class ErasuresServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetWithdrawalScope(self, request, context):
+        """Takes a cut, and lists the topics that a withdrawal from one topic covers. It changes nothing, and refuses
+        what Withdraw would refuse: a compacted or protected topic, missing grants, and a feature level below 9.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Withdraw(self, request, context):
+        """Begins one erasure that removes the listed records, and the copies that routes, dead letters and redrives
+        have made of them after the cut, or make meanwhile. The caller lists the copies from before the cut.
+        Requires `manage` and `consume` on every topic. It continues even if the call ends or the leader changes.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ErasuresServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -77,6 +104,16 @@ def add_ErasuresServicer_to_server(servicer, server):
             'PreviewErase': grpc.unary_unary_rpc_method_handler(
                     servicer.PreviewErase,
                     request_deserializer=holdfast_dot_v1_dot_erasures__pb2.EraseRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_erasures__pb2.EraseResponse.SerializeToString,
+            ),
+            'GetWithdrawalScope': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetWithdrawalScope,
+                    request_deserializer=holdfast_dot_v1_dot_erasures__pb2.GetWithdrawalScopeRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_erasures__pb2.WithdrawalScope.SerializeToString,
+            ),
+            'Withdraw': grpc.unary_unary_rpc_method_handler(
+                    servicer.Withdraw,
+                    request_deserializer=holdfast_dot_v1_dot_erasures__pb2.WithdrawRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_erasures__pb2.EraseResponse.SerializeToString,
             ),
     }
@@ -133,6 +170,60 @@ class Erasures(object):
             target,
             '/holdfast.v1.Erasures/PreviewErase',
             holdfast_dot_v1_dot_erasures__pb2.EraseRequest.SerializeToString,
+            holdfast_dot_v1_dot_erasures__pb2.EraseResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetWithdrawalScope(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Erasures/GetWithdrawalScope',
+            holdfast_dot_v1_dot_erasures__pb2.GetWithdrawalScopeRequest.SerializeToString,
+            holdfast_dot_v1_dot_erasures__pb2.WithdrawalScope.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Withdraw(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Erasures/Withdraw',
+            holdfast_dot_v1_dot_erasures__pb2.WithdrawRequest.SerializeToString,
             holdfast_dot_v1_dot_erasures__pb2.EraseResponse.FromString,
             options,
             channel_credentials,

@@ -122,6 +122,8 @@ class Cluster:
 class Erasures:
     Erase = Method[erasures_pb2.EraseRequest, erasures_pb2.EraseResponse]("/holdfast.v1.Erasures/Erase", erasures_pb2.EraseResponse)
     PreviewErase = Method[erasures_pb2.EraseRequest, erasures_pb2.EraseResponse]("/holdfast.v1.Erasures/PreviewErase", erasures_pb2.EraseResponse)
+    GetWithdrawalScope = Method[erasures_pb2.GetWithdrawalScopeRequest, erasures_pb2.WithdrawalScope]("/holdfast.v1.Erasures/GetWithdrawalScope", erasures_pb2.WithdrawalScope)
+    Withdraw = Method[erasures_pb2.WithdrawRequest, erasures_pb2.EraseResponse]("/holdfast.v1.Erasures/Withdraw", erasures_pb2.EraseResponse)
 
 
 class Groups:
