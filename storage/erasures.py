@@ -10,7 +10,7 @@ from holdfast.storage import journal
 from holdfast.storage.port import Reader, Table, Writer
 
 # The first byte of a key says what the row holds. The table is empty below feature level 4.
-# lineage.py uses the bytes "a", "c" and "l".
+# lineage.py uses the bytes "a", "c" and "l", and withdrawn.py uses "w".
 _DEFINITION = b"d"  # This row maps a number to a serialised Erasure, which never changes.
 _ID = b"i"  # This row maps the caller's id to the erasure's number.
 _PROGRESS = b"p"  # This row maps a number to a serialised ErasureProgress.
@@ -27,7 +27,7 @@ class Summary(NamedTuple):
     Attributes:
         last_number: the number of the newest erasure.
         size: the total bytes of the stored definitions.
-        finished_at: the log index at which an erasure last finished.
+        finished_at: the log index at which an erasure of keys last finished.
         erased_at: the log index at the end of the last pass that removed records.
     """
 
@@ -64,9 +64,13 @@ def note_erased(w: Writer, index: int) -> None:
     _write_summary(w, summary(w)._replace(erased_at=index))
 
 
-def finish(w: Writer, number: int, index: int) -> None:
-    """Note that an erasure has finished with the log entry at ``index``."""
+def finish(w: Writer, number: int) -> None:
+    """Note that an erasure has finished."""
     w.delete(Table.ERASURES, _key(_RUNNING, number))
+
+
+def demand_vacuum(w: Writer, index: int) -> None:
+    """Note that the bytes of the records that were removed up to the log entry at ``index`` must go too."""
     _write_summary(w, summary(w)._replace(finished_at=index))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator
 
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
@@ -40,31 +40,54 @@ def _originals(record: Plain) -> Iterator[tuple[str, int, int]]:
 
 def other_topics(r: Reader, covered: Collection[str]) -> list[str]:
     """List the further topics that records of these topics are or were copied to, also indirectly."""
-    by_name: defaultdict[str, set[str]] = defaultdict(set)
-    by_pattern: defaultdict[str, set[str]] = defaultdict(set)
-    for names, patterns, outputs in _copiers(r):
-        for name in names:
-            by_name[name].update(outputs)
-        for pattern in patterns:
-            by_pattern[pattern].update(outputs)
-    reached, waiting = set(covered), list(covered)
-    while waiting:
-        name = waiting.pop()
-        fitting = (outputs for pattern, outputs in by_pattern.items() if fits_pattern(name, pattern))
-        new = by_name[name].union(*fitting) - reached
-        reached |= new
-        waiting += new
+    reached = CopyPaths(r).reached_from(covered)
     return sorted(name for name in reached.difference(covered) if topics.find(r, name) is not None)
 
 
-def _copiers(r: Reader) -> Iterator[tuple[Collection[str], Collection[str], Collection[str]]]:
-    """Yield the topics and patterns that are or were copied, each time with the topics that get copies."""
-    for topic in topics.scan(r):
-        sources = lineage.sources(r, topic.id)
-        yield sources, {lineage.ANY_TOPIC}.intersection(sources), (topic.name,)
-    for route in scan_routes(r):
-        yield route.definition.topics, route.definition.patterns, route.outputs
-    for name in groups.list_groups(r):
-        row = groups.read(r, name)
-        if row is not None and (definition := stored(row).definition).dead_letter_topic:
-            yield definition.topics, definition.patterns, (definition.dead_letter_topic,)
+class CopyPaths:
+    """Knows between which topics brokers copy records now, or have copied them.
+
+    Attributes:
+        dead_letter_topics: the topics that get dead letters, or have got some.
+    """
+
+    def __init__(self, r: Reader) -> None:
+        self.dead_letter_topics: set[str] = set()
+        self._by_name: defaultdict[str, set[str]] = defaultdict(set)
+        self._by_pattern: defaultdict[str, set[str]] = defaultdict(set)
+        with_letters = set(lineage.with_dead_letters(r))
+        for topic in topics.scan(r):
+            sources = lineage.sources(r, topic.id)
+            patterns = {lineage.ANY_TOPIC}.intersection(sources)
+            self._add(sources, patterns, topic.name, dead_letters=topic.id in with_letters)
+        for route in (each.definition for each in scan_routes(r)):
+            self._add(route.topics, route.patterns, route.target, dead_letters=False)
+            self._add(route.topics, route.patterns, route.dead_letter_topic, dead_letters=True)
+        for name in groups.list_groups(r):
+            if (row := groups.read(r, name)) is not None:
+                group = stored(row).definition
+                self._add(group.topics, group.patterns, group.dead_letter_topic, dead_letters=True)
+
+    def targets(self, name: str) -> set[str]:
+        """Return the topics that get copies straight from a topic."""
+        fitting = (found for pattern, found in self._by_pattern.items() if fits_pattern(name, pattern))
+        return self._by_name[name].union(*fitting)
+
+    def reached_from(self, names: Collection[str], not_through: Container[str] = ()) -> set[str]:
+        """Return these topics, and all that get copies of their records, also indirectly."""
+        reached, waiting = set(names), list(names)
+        while waiting:
+            new = self.targets(waiting.pop()) - reached
+            reached |= new
+            waiting += (name for name in new if name not in not_through)
+        return reached
+
+    def _add(self, names: Iterable[str], patterns: Iterable[str], target: str, *, dead_letters: bool) -> None:
+        if not target:
+            return
+        if dead_letters:
+            self.dead_letter_topics.add(target)
+        for name in names:
+            self._by_name[name].add(target)
+        for pattern in patterns:
+            self._by_pattern[pattern].add(target)

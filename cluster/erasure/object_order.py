@@ -56,6 +56,8 @@ class ObjectOrder:
         progress = progress_of_erasure(r, self._number)
         if progress is None or progress.finished_at or progress.pass_number != MAIN_PASS:
             return
+        if progress.HasField("withdrawal"):
+            return  # Its search goes straight to the few chunks that hold listed records.
         for topic_id in progress.topic_ids:
             is_ahead = topic_id >= progress.cursor.topic_id and archive.totals(r, topic_id).stored
             if is_ahead and (topic := topics.read(r, topic_id)) is not None:

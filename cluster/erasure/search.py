@@ -11,6 +11,7 @@ from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, append_op, column
 from holdfast.cluster.erasure.chunk_draft import ChunkDraft
 from holdfast.cluster.erasure.copies import is_copy_of_removed
+from holdfast.cluster.erasure.listed import ListedRecords
 from holdfast.cluster.erasure.object_order import ObjectOrder
 from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.state.archive_ops import store_op
@@ -22,6 +23,7 @@ from holdfast.cluster.state.erase import (
     progress_of_erasure,
 )
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.common.withdrawals import to_blocks
 from holdfast.conditions.deletions import ERASE_HEADERS, is_deletion
 from holdfast.records import DecodedBatch
 from holdfast.storage import archive, delayed, partitions, topics
@@ -60,6 +62,9 @@ class Search:
         self, erasure: erasures_pb2.Erasure, progress: log_pb2.ErasureProgress, number: int = 0
     ) -> None:
         self._hashes = frozenset(erasure.key_hashes)
+        self._listed = ListedRecords(number, progress) if erasure.HasField("withdrawal") else None
+        #: The offsets of the copies from after a withdrawal's cut, by partition.
+        self._late_copies: dict[int, list[int]] = {}
         self._progress = progress
         self.step = log_pb2.EraseStepOp(number=number, revision=progress.revision, next=progress.cursor)
         self.topic = ""
@@ -84,10 +89,10 @@ class Search:
         return self._draft.removed + self.chunks.removed
 
     @property
-    def finished_topics(self) -> frozenset[int]:
-        """Return the ids of the covered topics if this ready step may finish the erasure, and else none."""
+    def purged_topics(self) -> frozenset[int]:
+        """Return the ids of the topics to purge before this ready step, if it may finish an erase of keys."""
         is_last = not self.step.HasField("next") and is_last_pass(self._progress)
-        return frozenset(self._progress.topic_ids if is_last else ())
+        return frozenset(self._progress.topic_ids if is_last and self._listed is None else ())
 
     def advance(self, reader: Reader) -> bool:
         """Search one slice, and tell whether the step is ready. Local findings are from one snapshot.
@@ -149,6 +154,9 @@ class Search:
         """Return the framed operation of a step that is ready."""
         step, batches = self.step, self._draft.batches
         step.records = self.records
+        del step.late_copies[:]
+        for partition, offsets in sorted(self._late_copies.items()):
+            step.late_copies.extend(to_blocks(partition, offsets))
         if self._draft:
             step.rewrite.CopyFrom(self._draft.op.rewrite)
         if self._tombstones:
@@ -188,16 +196,19 @@ class Search:
                 if progress.pass_number == MAIN_PASS and searched > cursor.offset:
                     cursor.offset = searched
                     continue
+                if self._listed is not None and progress.pass_number == MAIN_PASS:
+                    listed = self._listed.next_offset(reader, topic.id, number, cursor.offset)
+                    if listed is None:
+                        break
+                    cursor.offset = listed
                 row = partitions.require_row(reader, topic.id, number, cursor.offset)
                 if not self.chunks.accepts(row) or (self._draft and row.chunk is not None):
                     return False
-                if not row.is_hole:
-                    if row.appended_at > progress.until_index:
-                        break
-                    self._search_batch(reader, topic, row)
+                if not row.is_hole and row.appended_at > progress.until_index:
+                    break
+                self.step.searched += self._search_row(reader, topic, row, cursor.offset)
                 if row.chunk is not None and row.next_offset == row.chunk.next_offset:
                     self._budget -= _CHUNK_COST
-                self.step.searched += row.next_offset - cursor.offset
                 cursor.offset = row.next_offset
             cursor.partition, cursor.offset = number + 1, 0
             self._budget -= _ROW_COST
@@ -205,9 +216,39 @@ class Search:
                 return False
         return True
 
-    def _search_batch(self, reader: Reader, topic: TopicRow, row: IndexRow) -> None:
+    def _search_row(self, reader: Reader, topic: TopicRow, row: IndexRow, offset: int) -> int:
+        """Search the row that holds the cursor's offset, and return how many offsets count as searched."""
+        if row.is_hole:
+            return row.next_offset - offset if self._listed is None else 0
+        if self._listed is None:
+            self._search_batch(reader, topic, row)
+        elif self._progress.pass_number == MAIN_PASS:
+            listed = self._listed.offsets_in(reader, row)
+            if found := [each for each in listed if not row.is_removed(each)]:
+                self._remove(reader, topic, row, found, self._decode(reader, row))
+            self._budget -= _ROW_COST
+            return len(listed)
+        else:
+            batch = self._decode(reader, row)
+            if found := self._listed.copies_in(reader, topic.name, row, batch):
+                self._remove(reader, topic, row, found, batch)
+                self._late_copies.setdefault(row.partition, []).extend(found)
+        return row.next_offset - offset
+
+    def _decode(self, reader: Reader, row: IndexRow) -> DecodedBatch:
         batch = read_decoded(reader, row)
         self._budget -= _ROW_COST + row.count + row.length // _BYTES_PER_RECORD
+        return batch
+
+    def _remove(
+        self, reader: Reader, topic: TopicRow, row: IndexRow, offsets: list[int], batch: DecodedBatch
+    ) -> None:
+        draft = self._draft if row.chunk is None else self.chunks
+        draft.remove(reader, row, offsets, batch)
+        self.topic, self.step.topic_id = topic.name, topic.id
+
+    def _search_batch(self, reader: Reader, topic: TopicRow, row: IndexRow) -> None:
+        batch = self._decode(reader, row)
         keys = {key for key in set(batch.keys) if self._is_erased(key)}
         if not keys:
             return
@@ -217,9 +258,7 @@ class Search:
             if key in keys and self._is_to_be_removed(reader, topic, batch, at)
         ]
         if found:
-            draft = self._draft if row.chunk is None else self.chunks
-            draft.remove(reader, row, [row.base_offset + at for at in found], batch)
-            self.topic, self.step.topic_id = topic.name, topic.id
+            self._remove(reader, topic, row, [row.base_offset + at for at in found], batch)
             if topic.compact_after_ms:
                 self._tombstones.update(dict.fromkeys((row.partition, batch.keys[at]) for at in found))
 

@@ -136,7 +136,7 @@ class Census:
         if not self.erased.covers_target:
             self._note(self._last_removed_at, "compaction or an erase has removed records of")
         # Only the present new_key can tell which originals belong to an erased key.
-        rekeyed_at = progress_of(reader, self.rule.name).rekeyed_at
+        rekeyed_at = progress_of(reader, self.rule.name).rekeyed_at if self.erased.has_keys_of_target else 0
         self._note(
             min(self._last_removed_at, rekeyed_at),
             "the route's new_key has changed, and an erase may have removed copies with former keys from",

@@ -1,7 +1,8 @@
 """Begins erasures, and applies their steps.
 
-The state machine knows only the hashes of the keys and never searches. The leader finds the records, and each
-of its steps removes them and stores where the search goes on, so that any later leader can continue.
+The state machine knows only the hashes of the keys, or the offsets of a withdrawal, and never searches. The
+leader finds the records, and each of its steps removes them and stores where the search goes on, so that any
+later leader can continue.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from itertools import islice
 
 from holdfast.cluster.group_definition import check_sources, fits_pattern
 from holdfast.cluster.names import AUDIT_TOPIC
+from holdfast.cluster.state import withdrawal
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.archive_ops import store_chunks
 from holdfast.cluster.state.context import EntryContext
@@ -17,7 +19,7 @@ from holdfast.cluster.state.fire import due_place
 from holdfast.cluster.state.rewrite import rewrite
 from holdfast.cluster.state.route_view import progress_of, scan_routes
 from holdfast.errors import FencedError, InvalidArgumentError, LimitExceededError, UnknownTopicError
-from holdfast.storage import delayed, erasures, partitions, routes, topics
+from holdfast.storage import delayed, erasures, partitions, routes, topics, withdrawn
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import erasures_pb2, log_pb2
@@ -47,7 +49,9 @@ def erase(context: EntryContext, op: erasures_pb2.Erasure) -> log_pb2.OpResult:
             "in one call",
             metadata={"limit": str(limits.max_running_erasures)},
         )
-    number = erasures.add(w, wanted.erase_id, wanted.SerializeToString(deterministic=True))
+    number = erasures.add(w, wanted.erase_id, _as_stored(wanted).SerializeToString(deterministic=True))
+    for topic in wanted.withdrawal.topics:
+        withdrawal.list_blocks(w, number, topic.id, topic.blocks)
     erasures.write_progress(w, number, progress.SerializeToString(deterministic=True))
     _forget_oldest(context, min(running, default=number))
     context.topics_changed = True  # This wakes the leader's jobs.
@@ -59,7 +63,10 @@ def first_progress(r: Reader, wanted: erasures_pb2.Erasure, index: int) -> log_p
 
     Raises:
         UnknownTopicError: a named topic does not exist, or nothing is covered.
+        HoldfastError: a withdrawal does not fit its topics.
     """
+    if wanted.HasField("withdrawal"):
+        return _first_of_withdrawal(r, wanted.withdrawal, index)
     covered = covered_topics(r, wanted)
     _check_topics_exist(wanted, covered)
     waiting = sum(delayed.totals(r, topic.id).records for topic in covered)
@@ -69,6 +76,19 @@ def first_progress(r: Reader, wanted: erasures_pb2.Erasure, index: int) -> log_p
         pass_number=DELAYED_PASS if waiting else MAIN_PASS,
         until_index=index,
         total=waiting + sum(state.next_offset - state.start_offset for state in states),
+    )
+
+
+def _first_of_withdrawal(r: Reader, wanted: erasures_pb2.Withdrawal, index: int) -> log_pb2.ErasureProgress:
+    withdrawal.check_topics(r, wanted)
+    if wanted.cut.index >= index:
+        raise _invalid("cut", f"the cut names log entry {wanted.cut.index}, which lies in the future")
+    return log_pb2.ErasureProgress(
+        topic_ids=sorted(topic.id for topic in wanted.topics),
+        pass_number=MAIN_PASS,
+        until_index=wanted.cut.index,
+        total=sum(withdrawal.counts_of(wanted).values()),
+        withdrawal=log_pb2.WithdrawalProgress(began_at=index, records=[0] * len(wanted.topics)),
     )
 
 
@@ -84,6 +104,10 @@ def erase_step(
     w, progress = context.w, progress_of_erasure(context.w, op.number)
     if progress is None or progress.finished_at or progress.revision != op.revision:
         raise FencedError(f"erasure {op.number} has moved on since this step was planned")
+    is_withdrawal = progress.HasField("withdrawal")
+    if is_withdrawal and op.records and op.topic_id not in progress.topic_ids:
+        raise _invalid("topic_id", "a step removes records from a topic that its withdrawal does not cover")
+    withdrawal.check_blocks(op.late_copies)
     places = {each.name: due_place(context, op.topic_id, each) for each in op.delayed}
     length = sum(batch.length for batch in op.tombstones.batches)
     tombstones = (op.tombstones, blob_start + blob_length - length, length)
@@ -105,6 +129,10 @@ def erase_step(
     for name, place in places.items():
         edit.remove(op.topic_id, name, place)
     edit.finish()
+    if is_withdrawal and op.records:
+        withdrawal.list_blocks(w, op.number, op.topic_id, op.late_copies)
+        progress.withdrawal.records[list(progress.topic_ids).index(op.topic_id)] += op.records
+        progress.withdrawal.late_copies += op.records if op.late_copies else 0
     progress.revision += 1
     progress.records += op.records
     progress.delayed += len(places)
@@ -118,14 +146,19 @@ def erase_step(
 
 
 def _end_pass(context: EntryContext, number: int, progress: log_pb2.ErasureProgress) -> None:
-    if progress.found_in_pass:
+    is_withdrawal = progress.HasField("withdrawal")
+    if progress.found_in_pass or (is_withdrawal and progress.pass_number == MAIN_PASS):
         # Refuse the copies that routes and groups have already planned. They may hold erased records, and
         # would be appended beyond the range that the next pass searches.
         erasures.note_erased(context.w, context.index)
         _fence_routes(context, progress)
     if is_last_pass(progress):
         progress.finished_at = context.index
-        erasures.finish(context.w, number, context.index)
+        erasures.finish(context.w, number)
+        if is_withdrawal:
+            withdrawn.delete(context.w, number)
+        else:
+            erasures.demand_vacuum(context.w, context.index)
         return
     if progress.pass_number == MAIN_PASS:
         progress.after_index = progress.until_index
@@ -143,6 +176,9 @@ def is_last_pass(progress: log_pb2.ErasureProgress) -> bool:
 
 def may_have_copies(progress: log_pb2.ErasureProgress) -> bool:
     """Tell whether records of the pass that has just ended may have been copied to a covered topic."""
+    if progress.HasField("withdrawal"):
+        # The listed records may have been copied since the cut, even if something else has removed them.
+        return progress.found_in_pass or progress.pass_number == MAIN_PASS
     return progress.found_in_pass and len(progress.topic_ids) > 1 and progress.pass_number < _LAST_PASS
 
 
@@ -170,11 +206,18 @@ def _forget_oldest(context: EntryContext, first_running: int) -> None:
 
 
 def check_erasure(given: erasures_pb2.Erasure, max_keys: int) -> erasures_pb2.Erasure:
-    """Return an erasure as it is stored: with sorted topics, patterns and hashes.
+    """Return an erasure in its normal form: with sorted topics, patterns and hashes.
 
     Raises:
         InvalidArgumentError: ``metadata["field"]`` names the field at fault.
+        LimitExceededError: a withdrawal is too large.
     """
+    if given.HasField("withdrawal"):
+        if given.topics or given.patterns or given.key_hashes or len(given.withdrawal_hash) != _HASH_BYTES:
+            raise _invalid("withdrawal", "a withdrawal has its hash, and no keys, patterns or further topics")
+        withdrawal.check_form(given.withdrawal)
+        _check_id(given.erase_id)
+        return given
     names, patterns = check_sources(given.topics, given.patterns)
     hashes = sorted(set(given.key_hashes))
     if not names and not patterns:
@@ -183,22 +226,36 @@ def check_erasure(given: erasures_pb2.Erasure, max_keys: int) -> erasures_pb2.Er
         raise _invalid("topics", f"the records of {AUDIT_TOPIC} cannot be erased")
     if not 0 < len(hashes) <= max_keys or any(len(each) != _HASH_BYTES for each in hashes):
         raise _invalid("keys", f"an erase takes 1 to {max_keys:,} keys, not {len(hashes):,}")
-    if not 0 < len(given.erase_id) <= _MAX_ID_BYTES:
-        raise _invalid(
-            "erase_id", f"erase_id has {len(given.erase_id)} bytes; the maximum is {_MAX_ID_BYTES}"
-        )
+    _check_id(given.erase_id)
     return erasures_pb2.Erasure(erase_id=given.erase_id, topics=names, patterns=patterns, key_hashes=hashes)
+
+
+def _check_id(erase_id: bytes) -> None:
+    if not 0 < len(erase_id) <= _MAX_ID_BYTES:
+        raise _invalid("erase_id", f"erase_id needs 1 to {_MAX_ID_BYTES} bytes, and has {len(erase_id)}")
+
+
+def _as_stored(wanted: erasures_pb2.Erasure) -> erasures_pb2.Erasure:
+    """Leave out a withdrawal's blocks, which would take the room of the erasures that restores need."""
+    if not wanted.HasField("withdrawal"):
+        return wanted
+    kept = withdrawal.without_blocks(wanted.withdrawal)
+    return erasures_pb2.Erasure(
+        erase_id=wanted.erase_id, withdrawal=kept, withdrawal_hash=wanted.withdrawal_hash
+    )
 
 
 def find_erasure(r: Reader, wanted: erasures_pb2.Erasure) -> int | None:
     """Return the number of a checked erasure, or None if it has not begun.
 
     Raises:
-        InvalidArgumentError: its id belongs to an erasure of other topics or keys.
+        InvalidArgumentError: its id belongs to an erasure of other topics, keys or offsets.
     """
     number = erasures.find(r, wanted.erase_id)
-    if number is not None and definition_of_erasure(r, number) != wanted:
-        raise _invalid("erase_id", "erase_id belongs to an erase of other topics or keys; use a new id")
+    if number is not None and definition_of_erasure(r, number) != _as_stored(wanted):
+        raise _invalid(
+            "erase_id", "erase_id belongs to an erase of other topics, keys or offsets; use a new id"
+        )
     return number
 
 

@@ -8,7 +8,7 @@ from holdfast.backup.archived_chunks import ArchivedChunks
 from holdfast.backup.offline_log import OfflineLog
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.erasure.search import Search
-from holdfast.cluster.state.erase import covered_topics
+from holdfast.cluster.state.erase import covered_topics, definition_of_erasure
 from holdfast.common.feature_levels import ERASE
 from holdfast.storage import archive, chunks, erasures
 from holdfast.storage.port import Store
@@ -18,7 +18,9 @@ from holdfast.v1 import erasures_pb2, log_pb2
 def erase_again(
     store: Store, copied: Iterable[tuple[int, bytes]], node_id: str, time_us: int, archived: ArchivedChunks
 ) -> int:
-    """Finish the running erasures, and carry out those that began after the restored state.
+    """Finish the running erasures, and carry out the erasures of keys that began after the restored state.
+
+    A later withdrawal is not repeated, because a restore is the way back from a wrong one.
 
     Args:
         copied: the number and the definition of each erasure that the backup has, by number.
@@ -26,18 +28,17 @@ def erase_again(
         archived: has the archived records, and gets the chunks from which records were removed.
 
     Returns:
-        The number of records that were removed, delayed ones included.
+        The number of records that were erased by their keys, delayed ones included.
     """
     log = _Erasing(store, time_us, archived)
     known = erasures.summary(store.writer()).last_number
     removed = log.finish_erasures()
     for number, definition in copied:
         erasure = erasures_pb2.Erasure.FromString(definition)
+        if number <= known or erasure.HasField("withdrawal"):
+            continue
         # Limit the erasure to topics that exist in the restored data. Its other topics were created later.
-        covered = (
-            {topic.name for topic in covered_topics(store.writer(), erasure)} if number > known else set()
-        )
-        if covered:
+        if covered := {topic.name for topic in covered_topics(store.writer(), erasure)}:
             erasure.topics[:] = sorted(covered.intersection(erasure.topics))
             log.raise_level(ERASE.level, node_id)
             log.apply(encode_op(log_pb2.Op(erase=erasure)))
@@ -53,7 +54,7 @@ class _Erasing(OfflineLog):
         self._archived = archived
 
     def finish_erasures(self) -> int:
-        """Run all erasures to their end, and return the number of records that were removed."""
+        """Run all erasures to their end, and return the number of records that were erased by their keys."""
         removed = 0
         while running := erasures.running(self._store.writer()):
             search = Search.of_stored(self._store.writer(), running[0])
@@ -62,7 +63,8 @@ class _Erasing(OfflineLog):
             if search.chunks:
                 self._keep_chunks(search)
             self.apply(search.encode(self._time_us))
-            removed += search.step.records + len(search.step.delayed)
+            if not definition_of_erasure(self._store.writer(), running[0]).HasField("withdrawal"):
+                removed += search.step.records + len(search.step.delayed)
         return removed
 
     def _keep_chunks(self, search: Search) -> None:

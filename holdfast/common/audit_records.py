@@ -24,7 +24,8 @@ def concerns(record: bytes, name: str) -> bool:
         return True
     fields = fields_of(record)
     details = fields.get("details")
-    # An erase has only its first topic as its target.
-    erased = details.get("topics") if fields.get("action") == "erase" and isinstance(details, dict) else None
+    # An erase or a withdrawal has only its first topic as its target.
+    has_topics = fields.get("action") in ("erase", "withdraw")
+    erased = details.get("topics") if has_topics and isinstance(details, dict) else None
     target = str(fields.get("target"))
     return name in (target, target.partition(":")[2]) or (isinstance(erased, list) and name in erased)

@@ -18,7 +18,7 @@ Place = tuple[int, int, int]
 
 _DEATH = (names.DEAD_TOPIC, names.DEAD_PARTITION, names.DEAD_OFFSET, names.DEAD_APPEND_US)
 _FIRST = (names.REDRIVE_TOPIC, names.REDRIVE_PARTITION, names.REDRIVE_OFFSET, names.REDRIVE_APPEND_US)
-_MAX_DIGITS = 18
+_MAX_DIGITS, _MAX_PARTITION = 18, (1 << 32) - 1
 
 
 class CopyRule:
@@ -30,9 +30,9 @@ class CopyRule:
             name: {source: self._topics[source].id for source in topic.sources}
             for name, topic in self._topics.items()
         }
-        self._foreign_routes = {name: frozenset(each.foreign_routes) for name, each in self._topics.items()}
+        self._foreign_routes = {name: dict(each.foreign_routes) for name, each in self._topics.items()}
 
-    def originals(self, topic: str, headers: Headers) -> Iterator[Place]:
+    def originals(self, topic: str, headers: Headers, append_time_us: int) -> Iterator[Place]:
         """Yield the places in covered topics from which brokers have copied a record of ``topic``."""
         found, sources = dict(headers), self._sources[topic]
         if names.REDRIVE_COUNT in found and redrives.is_copy(topic, headers):
@@ -45,7 +45,8 @@ class CopyRule:
             yield from self._places([found.get(name, b"") for name in _DEATH], sources.keys() - {topic})
         if routed := names.route_origin(headers):
             route, source, partition, offset = routed
-            if source in sources and source != topic and route not in self._foreign_routes[topic]:
+            is_foreign = append_time_us > self._foreign_routes[topic].get(route, append_time_us)
+            if source in sources and source != topic and not is_foreign:
                 yield sources[source], partition, offset
 
     def _places(self, named: list[bytes], sources: set[str]) -> Iterator[Place]:
@@ -55,5 +56,5 @@ class CopyRule:
         if name in sources and len(named) == len(_DEATH) and are_numbers:
             partition, offset, append_time_us = map(int, numbers)
             # An older original was in a deleted topic of the same name, which had the same offsets.
-            if append_time_us >= self._topics[name].created_at_us:
+            if partition <= _MAX_PARTITION and append_time_us >= self._topics[name].created_at_us:
                 yield self._topics[name].id, partition, offset

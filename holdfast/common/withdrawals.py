@@ -31,6 +31,8 @@ class StoredRecord(Protocol):
     @property
     def timestamp_us(self) -> int: ...
     @property
+    def append_time_us(self) -> int: ...
+    @property
     def value(self) -> bytes: ...
     @property
     def headers(self) -> Headers: ...
@@ -69,7 +71,8 @@ class Selection:
 
         The headers alone are not enough. After an import from another cluster, they name offsets of that one.
         """
-        for topic_id, partition, offset in self._rule.originals(record.topic, record.headers):
+        originals = self._rule.originals(record.topic, record.headers, record.append_time_us)
+        for topic_id, partition, offset in originals:
             at = offset % BLOCK_OFFSETS
             block = self._blocks.get((topic_id, partition, offset - at))
             if block is not None and block[at] and block[at] == _fingerprint(record):
@@ -126,7 +129,7 @@ def check_size(blocks: int, size: int) -> None:
     if blocks > MAX_BLOCKS or size > MAX_BYTES:
         raise LimitExceededError(
             f"the list of the records to withdraw needs more than {MAX_BYTES >> 20} MiB or {MAX_BLOCKS:,} "
-            f"blocks of {BLOCK_OFFSETS:,} offsets, so nothing was withdrawn; withdraw several shorter windows",
+            f"blocks of {BLOCK_OFFSETS:,} offsets, so nothing was withdrawn; use several shorter windows",
             metadata={"limit": str(MAX_BLOCKS if blocks > MAX_BLOCKS else MAX_BYTES)},
         )
 

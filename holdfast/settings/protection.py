@@ -28,6 +28,12 @@ def check_deletion(name: str, present: Any) -> None:
         raise _refusal(name, "be deleted")
 
 
+def check_withdrawal(name: str, present: Any) -> None:
+    """Refuse to withdraw records from a protected topic."""
+    if present.protected:
+        raise _refusal(name, "have records withdrawn")
+
+
 def check_change(name: str, present: Any, wanted: Mapping[str, Any]) -> None:
     """Refuse limits that remove records of a protected topic, even if the same change ends the protection."""
     if limit := forbidden(present, wanted):

@@ -51,7 +51,7 @@ class LocalChannel:
     Args:
         handlers: the gRPC handlers that a broker registers with its server.
         on_call: is called with the path of each call before the call begins.
-        before_get: awaited before Erase and each call whose name begins with Get, with which clients poll.
+        before_get: awaited before Erase, Withdraw and each call named Get..., with which clients poll.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class LocalChannel:
         async def call(request: Any, *, timeout: float | None = None, metadata: object = ()) -> Any:
             behaviour = self._method(path).unary_unary
             self._on_request(request)
-            if "/Get" in path or path.endswith("/Erase"):
+            if "/Get" in path or path.endswith(("/Erase", "/Withdraw")):
                 await self._before_get()
             context = _Context(timeout)
             try:

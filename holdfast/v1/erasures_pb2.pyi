@@ -101,6 +101,13 @@ class WithdrawalScope(_message.Message):
 
 class CoveredTopic(_message.Message):
     __slots__ = ("name", "id", "created_at_us", "sources", "has_dead_letters", "foreign_routes")
+    class ForeignRoutesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     NAME_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     CREATED_AT_US_FIELD_NUMBER: _ClassVar[int]
@@ -112,8 +119,8 @@ class CoveredTopic(_message.Message):
     created_at_us: int
     sources: _containers.RepeatedScalarFieldContainer[str]
     has_dead_letters: bool
-    foreign_routes: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., created_at_us: _Optional[int] = ..., sources: _Optional[_Iterable[str]] = ..., has_dead_letters: bool = ..., foreign_routes: _Optional[_Iterable[str]] = ...) -> None: ...
+    foreign_routes: _containers.ScalarMap[str, int]
+    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., created_at_us: _Optional[int] = ..., sources: _Optional[_Iterable[str]] = ..., has_dead_letters: bool = ..., foreign_routes: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class SkippedTopic(_message.Message):
     __slots__ = ("name", "reason")

@@ -48,7 +48,7 @@ class _NextStep:
             self.search.objects = self._objects
         if not self.search.advance(reader):
             return None
-        purges = self.search.finished_topics and archive.read_location(reader) is not None
+        purges = self.search.purged_topics and archive.read_location(reader) is not None
         # Before purging the archive, `stop_before_end` makes a step that only stores the search's position.
         # Otherwise each retry of the purge would repeat the search.
         if self.search.chunks or (purges and not self.search.stop_before_end()):
@@ -144,7 +144,7 @@ class Erasing(Job):
                 clean_from = self._clean_from.setdefault(
                     (search.step.number, term), archive.next_number(reader)
                 )
-            if warning := await purge(node, search.finished_topics, clean_from):
+            if warning := await purge(node, search.purged_topics, clean_from):
                 logger.warning("erasure %d: %s", search.step.number, warning)
                 node.erasure_warnings.append((search.step.number, warning))
             await node.steps.commit(search.encode(node.clock.wall_us()), term)

@@ -5,18 +5,25 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
+from collections.abc import Iterable
+from hashlib import sha256
 
+from holdfast.cluster.delivery.log.cuts import check_cut
 from holdfast.cluster.erasure.copies import other_topics
 from holdfast.cluster.erasure.preview import Preview
+from holdfast.cluster.erasure.scope import check_before_cut, scope_of
 from holdfast.cluster.erasure.search import hash_key
 from holdfast.cluster.state.erase import check_erasure, find_erasure, progress_of_erasure
-from holdfast.errors import DeadlineExceededError, NoLeaderError
+from holdfast.cluster.state.withdrawal import check_topics, counts_of
+from holdfast.errors import DeadlineExceededError, NoLeaderError, PermissionDeniedError
 from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.node.status import invalid
+from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import topics
+from holdfast.text.sizes import counted
 from holdfast.v1 import erasures_pb2 as pb
 from holdfast.v1 import log_pb2
 
@@ -41,8 +48,17 @@ def _event(request: pb.EraseRequest) -> AuditEvent:
     return AuditEvent("erase", f"topic:{first}", facts)
 
 
+def _needs_to_withdraw(names: Iterable[str]) -> list[Need]:
+    return [Need(action, "topic", name) for name in names for action in ("manage", "consume")]
+
+
+def _withdrawal_event(request: pb.WithdrawRequest) -> AuditEvent:
+    first = next((topic.name for topic in request.withdrawal.topics), "")
+    return AuditEvent("withdraw", f"topic:{first}")
+
+
 class ErasureService(Service):
-    """Serves erases and their dry runs."""
+    """Serves erases, their dry runs, and withdrawals."""
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
@@ -62,18 +78,98 @@ class ErasureService(Service):
         wanted, left = self._check(request), self._node.countdown(timeout)
         if self._progress(wanted) is None:
             await self._begin(wanted, event, left())
+        return await self._await_end(wanted, request.wait_ms, left())
+
+    @call("Erasures/GetWithdrawalScope", lambda request: _needs_to_withdraw([request.topic]), leader=True)
+    async def scope(self, request: pb.GetWithdrawalScopeRequest, timeout: float) -> pb.WithdrawalScope:
+        """Take a cut, and list the topics that a withdrawal covers.
+
+        Raises:
+            FailedPreconditionError: the topic is compacted or protected, or the feature level is too low.
+            PermissionDeniedError: the caller lacks a grant for a covered topic.
+        """
+        await self._node.level.require(log_pb2.Op(erase=pb.Erasure(withdrawal=pb.Withdrawal())))
+        await self._bridge.barrier(timeout)
+        with self._store.read() as reader:
+            if (topic := topics.find(reader, request.topic)) is None:
+                raise unknown_topic(request.topic)
+            scope = scope_of(reader, topic)
+        shown = [topic.name for topic in scope.topics if self._shows(topic.name)]
+        await self._policy.demand(_needs_to_withdraw(shown))
+        if hidden := len(scope.topics) - len(shown):
+            raise PermissionDeniedError(
+                f"copies of the records may be in {counted(hidden, 'topic')} for which you have no grant; a "
+                "withdrawal needs `manage` and `consume` on all of them, so ask an administrator to run it"
+            )
+        skipped = [topic for topic in scope.skipped if self._shows(topic.name)]
+        return pb.WithdrawalScope(
+            cut=scope.cut,
+            topics=scope.topics,
+            skipped=skipped,
+            hidden_topics=len(scope.skipped) - len(skipped),
+        )
+
+    @call(
+        "Erasures/Withdraw",
+        lambda request: _needs_to_withdraw(topic.name for topic in request.withdrawal.topics),
+        audit=_withdrawal_event,
+        leader=True,
+    )
+    async def withdraw(
+        self, request: pb.WithdrawRequest, timeout: float, event: AuditEvent
+    ) -> pb.EraseResponse:
+        """Begin a withdrawal unless its id is known, and wait for its end or for ``wait_ms``.
+
+        Raises:
+            InvalidArgumentError: the list is malformed, or its cut is from another history.
+            LimitExceededError: the list is too large.
+            UnknownTopicError: a topic was deleted after the cut.
+            FailedPreconditionError: a topic is compacted or protected, or the feature level is too low.
+            DeadlineExceededError: the withdrawal has not finished in time; it goes on.
+        """
+        request.DiscardUnknownFields()
+        listed, left = request.withdrawal, self._node.countdown(timeout)
+        digest = sha256(listed.SerializeToString(deterministic=True)).digest()
+        given = pb.Erasure(erase_id=request.erase_id, withdrawal=listed, withdrawal_hash=digest)
+        wanted = check_erasure(given, self._node.state_limits.max_erase_keys)
+        if self._progress(wanted) is None:
+            await self._begin_withdrawal(wanted, event, left())
+        return await self._await_end(wanted, request.wait_ms, left())
+
+    async def _begin_withdrawal(self, wanted: pb.Erasure, event: AuditEvent, timeout: float) -> None:
+        op, listed, left = log_pb2.Op(erase=wanted), wanted.withdrawal, self._node.countdown(timeout)
+        await self._node.level.require(op)
+        # A new leader may not have applied the entries before the cut yet, or the request's first attempt.
+        await self._bridge.barrier(left())
+        if self._progress(wanted) is not None:
+            return
+
+        def check() -> None:
+            with self._store.read() as reader:
+                check_cut(reader, listed.cut)
+                check_topics(reader, listed)
+                check_before_cut(reader, listed)
+
+        await self._bridge.read_repaired(check, left())
+        counts = counts_of(listed)
+        facts = {"from": listed.window_from, "to": listed.window_to, "topics": [*counts]}
+        await self._node.submit(op, left(), event.adding(**facts, records=[*counts.values()]))
+
+    async def _await_end(self, wanted: pb.Erasure, wait_ms: int, timeout: float) -> pb.EraseResponse:
+        left = self._node.countdown(timeout)
         # Use the event loop's clock, because it also advances in a TestBus, where the node's clock is
         # virtual.
         now = asyncio.get_running_loop().time
-        until = now() + min(request.wait_ms / 1000 or math.inf, left())
+        until = now() + min(wait_ms / 1000 or math.inf, left())
         while (progress := self._progress(wanted)) and not progress.finished_at and now() < until:
             await asyncio.sleep(min(_POLL_S, until - now()))
         with self._store.read() as reader:
             number = find_erasure(reader, wanted) or 0
         problem = self._node.waiting_erasures.get(number, "")
-        if progress is None or not (progress.finished_at or request.wait_ms):
+        if progress is None or not (progress.finished_at or wait_ms):
+            what = "withdrawal" if wanted.HasField("withdrawal") else "erase"
             raise DeadlineExceededError(
-                "the erase has not finished yet, and continues; repeat the call with its erase_id"
+                f"the {what} has not finished yet, and continues; repeat the call with its erase_id"
                 + (f". It waits because {problem}" if problem else ""),
                 metadata={"erase_id": wanted.erase_id.hex()},
             )
@@ -148,14 +244,25 @@ class ErasureService(Service):
             searched=progress.total if progress.finished_at else min(progress.searched, progress.total),
             total=progress.total,
         )
+        if progress.HasField("withdrawal"):
+            names = {topic.id: topic.name for topic in wanted.withdrawal.topics}
+            counts = zip(progress.topic_ids, progress.withdrawal.records, strict=True)
+            answer.records_by_topic.update({names[topic_id]: count for topic_id, count in counts})
+            answer.late_copies = progress.withdrawal.late_copies
+            # The search for later copies has no known length, and callers need to see that it advances.
+            answer.searched = max(answer.searched, progress.searched)
+            answer.total = max(answer.total, answer.searched)
         if progress.finished_at:
             with self._store.read() as reader:
                 covered = (topics.read(reader, topic_id) for topic_id in progress.topic_ids)
                 answer.topics.extend(sorted(topic.name for topic in covered if topic is not None))
                 others = other_topics(reader, list(answer.topics))
-            answer.other_topics.extend(name for name in others if self._policy.may(Need(None, "topic", name)))
+            answer.other_topics.extend(name for name in others if self._shows(name))
             answer.hidden_topics = len(others) - len(answer.other_topics)
         return answer
+
+    def _shows(self, topic: str) -> bool:
+        return self._policy.may(Need(None, "topic", topic))
 
     async def _confirm(self, index: int, timeout: float) -> list[str]:
         """Wait until the other brokers have applied the log up to ``index``, and list those that have not."""

@@ -230,6 +230,13 @@ CALLS: dict[str, Call] = {
         erasures_pb2.EraseRequest(topics=["in"], patterns=["orders.*"], keys=[b"ada"]),
         ("manage topic:in", "manage topic:orders.*"),
     ),
+    "Erasures/GetWithdrawalScope": Call(
+        erasures_pb2.GetWithdrawalScopeRequest(topic="apart"), ("manage topic:apart", "consume topic:apart")
+    ),
+    "Erasures/Withdraw": Call(
+        erasures_pb2.WithdrawRequest(withdrawal={"topics": [{"name": "in"}, {"name": "dead"}]}),
+        ("manage topic:in", "consume topic:in", "manage topic:dead", "consume topic:dead"),
+    ),
     "Health/Check": Call(health_pb2.HealthCheckRequest(), free="everybody"),
     "Health/List": Call(health_pb2.HealthListRequest(), free="everybody"),
     "Health/Watch": Call(health_pb2.HealthCheckRequest(), free="everybody"),
@@ -313,7 +320,7 @@ def to_grants(words: Iterable[str], identity: str = "billing") -> list[access_pb
 
 
 async def prepare(admin: Client) -> None:
-    for name in ("in", "out", "dead", "spare", "routed", "failed", "orders.eu"):
+    for name in ("in", "out", "dead", "spare", "routed", "failed", "orders.eu", "apart"):
         await admin.create_topic(name)
     schedule = timers_pb2.SetScheduleRequest(schedule=SCHEDULE).SerializeToString()
     await admin.channel.unary_unary("/holdfast.v1.Schedules/SetSchedule")(schedule, timeout=10)
