@@ -19,12 +19,13 @@ _MATCH_WORK = 40
 
 
 class Hit(NamedTuple):
-    """Holds a record that a search found, with its position and append time."""
+    """Holds a record that a search found, with its position, and the time and log index of its append."""
 
     partition: int
     offset: int
     append_time_us: int
     record: Plain
+    appended_at: int
 
 
 class Search:
@@ -67,7 +68,8 @@ class Search:
                 if self._timestamp_us in (None, timestamp_us):
                     self._cursor.spend(_MATCH_WORK)
                     if self._matches(record := column(batch, at)):
-                        self.hits.append(Hit(row.partition, row.base_offset + at, row.append_time_us, record))
+                        place = row.partition, row.base_offset + at
+                        self.hits.append(Hit(*place, row.append_time_us, record, row.appended_at))
 
     def _may_hold_time(self, row: IndexRow) -> bool:
         wanted = self._timestamp_us

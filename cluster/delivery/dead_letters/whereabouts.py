@@ -53,7 +53,8 @@ class Whereabouts(NamedTuple):
     Attributes:
         retry: the record failed, and waits or is parked.
         dead_topic: where the dead letter of a settled record would be.
-        created_us: when the group was made.
+        created_us: when the group was made. An older letter belongs to a deleted group of the same name.
+        sought_at: the log index of the seek that brought the record again, or 0. An older letter is outdated.
         caveats: why a settled record without a dead letter may not have been handled; the first one counts.
         filter_error: why the present filter fails on the record.
     """
@@ -62,6 +63,7 @@ class Whereabouts(NamedTuple):
     retry: RetryRow | None = None
     dead_topic: TopicRow | None = None
     created_us: int = 0
+    sought_at: int = 0
     caveats: tuple[groups_pb2.RecordCaveat, ...] = ()
     filter_error: str = ""
 
@@ -139,7 +141,8 @@ def find(
         caveats.append(groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED)
     if definition.semantics == Semantics.AT_MOST_ONCE:
         caveats.append(groups_pb2.RECORD_CAVEAT_AT_MOST_ONCE)
-    return found._replace(caveats=tuple(caveats), filter_error=error)
+    sought_at = 0 if groups_pb2.RECORD_CAVEAT_MOVED in caveats else flow_row.restart_index
+    return found._replace(caveats=tuple(caveats), filter_error=error, sought_at=sought_at)
 
 
 def _is_expired(reader: Reader, place: RecordLocation) -> bool:

@@ -69,7 +69,7 @@ class FindRecordService(Service):
         fill_place(answer.place, place)
         answer.append_time_us = 0 if record is None else record.append_time_us
         trail = RecordTrail(self._store, self._bridge, self._clock, place, record, timeout / 2)
-        maybe_dead: dict[TopicRow, list[tuple[groups_pb2.RecordInGroup, int]]] = {}
+        maybe_dead: dict[TopicRow, list[tuple[groups_pb2.RecordInGroup, Whereabouts]]] = {}
         for at in range(0, len(names), _STEP):
             for name in names[at : at + _STEP]:
                 found = await self._node.pacer.run(partial(self._in_group, name, place, record))
@@ -78,7 +78,7 @@ class FindRecordService(Service):
                 each = answer.groups.add(group=name)
                 self._fill(each, place, found)
                 if found.dead_topic is not None:
-                    maybe_dead.setdefault(found.dead_topic, []).append((each, found.created_us))
+                    maybe_dead.setdefault(found.dead_topic, []).append((each, found))
             await asyncio.sleep(0)
         for dead_topic, those in maybe_dead.items():
             await trail.follow(dead_topic, those)

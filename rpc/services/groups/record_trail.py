@@ -7,10 +7,11 @@ from functools import partial
 
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.redrive import Found, still_listed
-from holdfast.cluster.delivery.dead_letters.search import Search
+from holdfast.cluster.delivery.dead_letters.search import Hit, Search
 from holdfast.cluster.delivery.dead_letters.whereabouts import (
     RecordLocation,
     StoredRecord,
+    Whereabouts,
     copy_search,
     lacks_letters,
     letter_searches,
@@ -48,30 +49,29 @@ class RecordTrail:
         self._record = record
         self._until = clock.monotonic() + seconds
 
-    async def follow(self, dead: TopicRow, groups: list[tuple[groups_pb2.RecordInGroup, int]]) -> None:
-        """Mark the record as dead in those of these groups that have a letter of it in this topic.
-
-        Args:
-            groups: each with its creation time. An older letter belongs to a deleted group of the same name.
-        """
+    async def follow(
+        self, dead: TopicRow, groups: list[tuple[groups_pb2.RecordInGroup, Whereabouts]]
+    ) -> None:
+        """Mark the record as dead in those of these groups that have a current letter of it in this topic."""
         searches = letter_searches(dead, self._place, self._record)
-        latest: dict[str, Found] = {}
+        latest: dict[str, Hit] = {}
         for search in searches:
             await self._run(search, find_all=True)
             for hit in search.hits:
-                letter = record_format.read(hit.record)
+                death = record_format.read(hit.record).death
                 # Skip a named replay's letter, because the record did not fail in the live group.
-                if not letter.death.replay:
-                    latest[letter.death.group] = Found(hit.partition, hit.offset, hit.append_time_us, letter)
+                if not death.replay:
+                    latest[death.group] = hit
         is_complete = all(search.done for search in searches)
-        for each, created_us in groups:
-            if each.group in latest and latest[each.group].dead_us >= created_us:
-                await self._mark_dead(each, dead, latest[each.group])
+        for each, found in groups:
+            last = latest.get(each.group)
+            if last and last.append_time_us >= found.created_us and last.appended_at > found.sought_at:
+                await self._mark_dead(each, dead, _letter_of(last))
             elif not is_complete:
                 each.caveat = groups_pb2.RECORD_CAVEAT_SEARCH_TIMED_OUT
             elif not each.caveat and self._record is not None:
                 # Ask only after the search whether retention removed letters, as it may do so meanwhile.
-                check = partial(self._lacks_letters, dead, self._record, created_us)
+                check = partial(self._lacks_letters, dead, self._record, found.created_us)
                 if await self._bridge.read_repaired(check, self._until - self._clock.monotonic()):
                     each.caveat = groups_pb2.RECORD_CAVEAT_DEAD_LETTERS_REMOVED
 
@@ -87,11 +87,8 @@ class RecordTrail:
             if search.hits:
                 route.found(topic, hit := search.hits[0])
                 if route.answer.stage == groups_pb2.ROUTE_STAGE_FAILED:
-                    letter = Found(
-                        hit.partition, hit.offset, hit.append_time_us, record_format.read(hit.record)
-                    )
                     with self._store.read() as reader:
-                        if not still_listed(reader, topic, [letter]):
+                        if not still_listed(reader, topic, [_letter_of(hit)]):
                             route.answer.detail += "; it has been redriven or discarded since"
                 break
             if not search.done:
@@ -131,6 +128,10 @@ class RecordTrail:
                 return
             await self._bridge.read_repaired(step, left)
             await asyncio.sleep(0)
+
+
+def _letter_of(hit: Hit) -> Found:
+    return Found(hit.partition, hit.offset, hit.append_time_us, record_format.read(hit.record))
 
 
 def fill_place(message: groups_pb2.RetryPlace, place: RecordLocation) -> None:
