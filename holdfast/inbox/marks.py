@@ -36,6 +36,7 @@ from holdfast.database.names import check_table
 from holdfast.errors import InvalidArgumentError
 from holdfast.inbox.statements import Statements, Steps
 from holdfast.text.places import format_place
+from holdfast.text.sizes import counted
 
 logger = logging.getLogger(__name__)
 
@@ -44,9 +45,9 @@ TABLE = "holdfast_inbox"
 KEEP = 86_400.0
 
 _MAX_CONSUMER = 249
-#: The inbox warns after this many skipped records in a row, and again at ten times as many. Redeliveries
-#: after a crash rarely cause so many skips.
-_MANY_SKIPS = 100
+#: The inbox warns at 1, 10, 100 and so on of the records that it skips. It counts anew after this many
+#: seconds without a skip.
+_SKIP_PAUSE = 600.0
 #: The clocks of a worker and a broker may differ by this many seconds when a record's age is judged.
 _CLOCK_MARGIN = 600.0
 #: PostgreSQL's codes lock_not_available and serialization_failure. At REPEATABLE READ and above, the second
@@ -88,7 +89,7 @@ class Marks:
         self.table = check_table(table)
         self.keep = _checked(keep)
         self._now = now
-        self._skips, self._warn_at = 0, _MANY_SKIPS
+        self._skips, self._warn_at, self._skipped_at = 0, 1, -math.inf
         self._logged: dict[tuple[str, int], str] = {}
         self._redrive_warnings = LogLimit()
 
@@ -122,12 +123,11 @@ class Marks:
             marked = yield from _inserting(sql.mark_origin, sql.mark_origin_limited, original, sighting)
             if not marked and not record.replay:
                 self._warn_of_skipped_redrive(record)
+                return False
         marked = marked and (known is None or known < 0)
-        if marked:
-            self._skips, self._warn_at = 0, _MANY_SKIPS
-        elif sighting is not None and record.replay:
+        if not marked and sighting is not None and record.replay:
             sighting.watch.count_skip(sighting.job, self._rebuild)
-        else:
+        elif not marked:
             self._count_skip(record)
         return self.is_new(record, marked_now=bool(marked))
 
@@ -169,18 +169,24 @@ class Marks:
             logger.warning(text, self.consumer, format_place(*_origin(record)[:3]))
 
     def _count_skip(self, record: Record) -> None:
-        self._skips += 1
+        now = self._now()
+        if now - self._skipped_at > _SKIP_PAUSE:
+            self._skips, self._warn_at = 0, 1
+        self._skips, self._skipped_at = self._skips + 1, now
         if self._skips >= self._warn_at:
             self._warn_at *= 10
-            text = "inbox %r has skipped %d handled records in a row, the last at %s. To rebuild instead, %s"
+            text = (
+                "inbox %r has skipped %s so far, the last at %s. That is right after a crash, or after a "
+                "seek that must repeat no effect. To rebuild instead, %s"
+            )
             place = format_place(record.topic, record.partition, record.offset)
-            logger.warning(text, self.consumer, self._skips, place, self._rebuild)
+            logger.warning(text, self.consumer, counted(self._skips, "handled record"), place, self._rebuild)
 
     @property
     def _rebuild(self) -> str:
         name = self.consumer.replace("'", "''")
         delete = f"DELETE FROM {self.table} WHERE consumer = '{name}'"
-        return f"stop the workers, empty your own tables, run `{delete}`, and seek back."
+        return f"stop the workers, empty your own tables, run `{delete}`, and seek to earliest."
 
     def is_new(self, record: Record, *, marked_now: bool) -> bool:
         """Return whether a record is to be handled, given whether ``begin`` has just inserted its mark.

@@ -134,14 +134,14 @@ def test_the_error_names_both_ways_on(ledger):
 
 
 @pytest.mark.parametrize("ledger", ["sqlite3"], indirect=True)
-def test_many_skips_in_a_row_are_logged_ever_more_rarely(ledger, caplog):
-    for offset in range(3):
-        for _ in range(100):
-            ledger.judge(offset)
-    assert not caplog.records
-    for _ in range(950):
-        ledger.judge(2)
-    assert [re.search(r"skipped (\d+)", text)[1] for text in caplog.messages] == ["100", "1000"]
+def test_skips_are_logged_from_the_first_on_ever_more_rarely_and_anew_after_a_pause(ledger, caplog):
+    now = 0
+    ledger.inbox = type(ledger.inbox)("ledger", table="main.marks", now=lambda: now)
+    for offset in range(150):
+        assert [ledger.judge(offset), ledger.judge(offset)] == ["new", "skipped"]
+    now += 601
+    ledger.judge(0)
+    assert [re.search(r"skipped (\d+)", text)[1] for text in caplog.messages] == ["1", "10", "100", "1"]
     assert "DELETE FROM main.marks WHERE consumer = 'ledger'" in caplog.text
 
 
