@@ -1,12 +1,12 @@
-"""Remembers which options for failures a worker has set in a group, and what the group had before.
+"""Remembers which limits and options for failures a worker has set in a group, and what the group had before.
 
 A release that is rolled back leaves these options behind. A starting worker reads this record to warn of it.
 """
 
 from __future__ import annotations
 
-from holdfast.settings.groups import FAILURE_SETTINGS
-from holdfast.settings.wire import read_field, write_field
+from holdfast.settings.groups import REMEMBERED_FIELDS
+from holdfast.settings.wire import read_fields, write_fields
 from holdfast.v1 import bus_pb2, log_pb2
 
 
@@ -15,12 +15,14 @@ def note_origins(
 ) -> None:
     """Update ``before_workers`` for a change of the definition. Each option belongs to its last changer."""
     before = bus_pb2.GroupDefinition()
-    for field in (each.field for each in FAILURE_SETTINGS):
-        former, had, has = (read_field(each, field) for each in (about.before_workers, old, new))
+    for fields in REMEMBERED_FIELDS:
+        former = read_fields(about.before_workers, fields)
+        # A stored definition omits a limit that is off.
+        had, has = (read_fields(each, fields) or (0,) * len(fields) for each in (old, new))
         if has != had:
             former = None if not by_worker else had if former is None else former
-        if former not in (None, has):
-            write_field(before, field, former)
+        if former is not None and former != has:
+            write_fields(before, fields, former)
     about.ClearField("before_workers")
     if before.ByteSize():
         about.before_workers.CopyFrom(before)

@@ -207,7 +207,12 @@ GROUP_SETTINGS = {each.name: each for each in _SETTINGS}
 #: The names of the rate settings. On the wire, each has a count in NAME and a period in NAME_seconds.
 RATES = tuple(each.name for each in _SETTINGS if isinstance(each.unit, units.Rate))
 RETRY_SETTINGS = {each.name.removeprefix("retry."): each for each in _SETTINGS if "." in each.name}
-#: A group remembers whether a worker has set these settings. The list is a replicated rule.
-FAILURE_SETTINGS = (*RETRY_SETTINGS.values(), GROUP_SETTINGS["dead_letter"])
+#: A group remembers whether a worker has set these settings. Each entry has the fields of one setting. The
+#: list is a replicated rule.
+REMEMBERED_FIELDS = (
+    *((each.field,) for each in RETRY_SETTINGS.values()),
+    *((GROUP_SETTINGS[name].field,) for name in ("dead_letter", "tenant_concurrency")),
+    *((name, f"{name}_seconds") for name in RATES),
+)
 #: A member tells its group the names of at most this many handlers.
 MAX_HANDLER_NAMES = 1_000

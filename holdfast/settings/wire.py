@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from holdfast.settings.setting import Setting
@@ -24,6 +25,19 @@ def write_field(message: Any, path: str, content: Any) -> None:
         getattr(holder, name).extend(content)
     else:
         setattr(holder, name, content)
+
+
+def read_fields(message: Any, paths: Sequence[str]) -> tuple[Any, ...] | None:
+    """Return the contents of a setting's fields, or None if its first field is absent."""
+    contents = tuple(read_field(message, path) for path in paths)
+    return None if contents[0] is None else contents
+
+
+def write_fields(message: Any, paths: Sequence[str], contents: Sequence[Any]) -> None:
+    """Set the fields that ``read_fields`` has read."""
+    for path, content in zip(paths, contents, strict=True):
+        if content is not None:
+            write_field(message, path, content)
 
 
 def write_setting(message: Any, setting: Setting, value: Any) -> None:

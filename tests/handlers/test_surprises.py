@@ -36,6 +36,12 @@ async def change(bus, **changes):
     await bus.put_group("g", with_changes((await bus.group("g")).definition, changes))
 
 
+async def follow(bus, warning):
+    words = shlex.split(re.search("holdfast group update g (.*)", warning)[1])
+    given = {o[2:].replace("-", "_"): text for o, text in zip(words[::2], words[1::2], strict=True)}
+    await change(bus, **parse_options(GROUP_SETTINGS.values(), given))
+
+
 @pytest.mark.parametrize("before", [None, GroupDefinition(topics="a", retry=Retry(9), dead_letter="dead")])
 def test_a_rollback_is_warned_of_and_the_cure_restores_the_former_values(caplog, before):
     async def story(bus, worker):
@@ -51,14 +57,45 @@ def test_a_rollback_is_warned_of_and_the_cure_restores_the_former_values(caplog,
         (warning,) = said(caplog, "omits")
         assert "retry.attempts=3, dead_letter='b'" in warning
 
-        words = shlex.split(re.search("holdfast group update g (.*)", warning)[1])
-        given = {o[2:].replace("-", "_"): text for o, text in zip(words[::2], words[1::2], strict=True)}
-        await change(bus, **parse_options(GROUP_SETTINGS.values(), given))
+        await follow(bus, warning)
         assert (await bus.group("g")).definition == replace(former, ack_timeout=77.0)
         await deploy(worker, {})
         assert len(said(caplog, "omits")) == 1
 
     play(story)
+
+
+@pytest.mark.parametrize(
+    ("before", "bad"),
+    [
+        ({}, {"rate_limit": "1/m"}),
+        ({"rate_limit": "10/s"}, {"rate_limit": "10/m"}),
+        ({"fair_by": "key"}, {"fair_by": "key", "tenant_rate": "1/m", "tenant_concurrency": 1}),
+    ],
+)
+def test_a_limit_that_survives_a_rollback_is_warned_of_and_cured(caplog, before, bad):
+    async def story(bus, worker):
+        await bus.create_group("g", GroupDefinition(topics="a", ordering="key", **before))
+        former = (await bus.group("g")).definition
+        await deploy(worker, bad | {"ordering": "key"}, {"ordering": "key"})
+        (warning,) = said(caplog, "omits")
+        await follow(bus, warning)
+        assert (await bus.group("g")).definition == former
+        await deploy(worker, {"ordering": "key"})
+        assert len(said(caplog, "omits")) == 1
+
+    play(story)
+
+
+def test_limits_that_went_with_the_tenants_are_silent(caplog):
+    async def story(bus, worker):
+        limited = GroupDefinition(topics="a", ordering="key", fair_by="key", tenant_rate="5/s")
+        await bus.create_group("g", limited)
+        await deploy(worker, {"ordering": "key", "fair_by": ""})
+        assert (await bus.group("g")).definition.tenant_rate is None
+
+    play(story)
+    assert not said(caplog, "omits")
 
 
 def test_no_command_is_advised_that_the_brokers_would_refuse(caplog):

@@ -17,6 +17,8 @@ from holdfast.v1.bus_pb2 import GroupDefinition
 #: These fields are not copied from the handler. Each one is fixed, is unsafe to change, or is a list that the
 #: handler can only extend.
 _NOT_COPIED = ("topics", "patterns", "exclude", "semantics", "ordering", "where", "start")
+#: Only a group with `fair_by` may have these fields.
+TENANT_LIMITS = ("tenant_rate", "tenant_rate_seconds", "tenant_concurrency")
 
 
 class Difference(NamedTuple):
@@ -76,7 +78,7 @@ def updated(has: GroupDefinition, wanted: GroupDefinition) -> GroupDefinition:
     for field in _NOT_COPIED:
         settings.ClearField(field)
     if wanted.HasField("fair_by") and bool(wanted.fair_by) != bool(has.fair_by):
-        for field in ("tenant_rate", "tenant_rate_seconds", "tenant_concurrency"):
+        for field in TENANT_LIMITS:
             new.ClearField(field)
     new.MergeFrom(settings)
     if has.max_unacked and not wanted.max_unacked:

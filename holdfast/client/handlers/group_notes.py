@@ -8,12 +8,12 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from fnmatch import fnmatchcase
 from functools import partial
 
-from holdfast.client.handlers.group_changes import differences, update_command, updated
+from holdfast.client.handlers.group_changes import TENANT_LIMITS, differences, update_command, updated
 from holdfast.client.handlers.subscriber import AnyHandler
 from holdfast.common.group_position import GroupPosition
 from holdfast.errors import HoldfastError, UnknownGroupError
-from holdfast.settings.groups import FAILURE_SETTINGS, MAX_HANDLER_NAMES
-from holdfast.settings.wire import read_field, write_field
+from holdfast.settings.groups import MAX_HANDLER_NAMES, REMEMBERED_FIELDS
+from holdfast.settings.wire import read_fields, write_fields
 from holdfast.text.plain_text import plain
 from holdfast.text.shell import command
 from holdfast.v1.bus_pb2 import GroupDefinition, Rival
@@ -71,20 +71,23 @@ def pattern_warnings(handler: str, patterns: Iterable[str], read: Collection[str
 def leftover_warnings(
     handler: AnyHandler, own: GroupDefinition, has: GroupDefinition, before_workers: GroupDefinition
 ) -> Iterator[str]:
-    """Yield a warning if a worker has set options for failures that this worker's definition omits."""
+    """Yield a warning if a worker has set limits or options for failures that this worker omits."""
     restored = GroupDefinition()
-    for field in (each.field for each in FAILURE_SETTINGS):
+    for fields in REMEMBERED_FIELDS:
         # A named option counts with the group's value, which differs if this worker lacks a grant.
-        source = before_workers if read_field(own, field) is None else has
-        if (value := read_field(source, field)) is not None:
-            write_field(restored, field, value)
+        source = before_workers if read_fields(own, fields) is None else has
+        if (values := read_fields(source, fields)) is not None:
+            write_fields(restored, fields, values)
     if restored.retry.HasField("max_ms") and not own.retry.HasField("max_ms"):
         restored.retry.max_ms = max(restored.retry.max_ms, own.retry.initial_ms)
+    if not has.fair_by:
+        for field in TENANT_LIMITS:
+            restored.ClearField(field)  # A group without tenants cannot get their former limits back.
     without = updated(has, restored)
     if left := differences(has, without):
-        values = ", ".join(f"{each.option}={each.has!r}" for each in left)
+        options = ", ".join(f"{each.option}={each.has!r}" for each in left)
         text = (
-            f"handler {handler.name} runs with {values}, which another worker has set and this code omits, "
+            f"handler {handler.name} runs with {options}, which another worker has set and this code omits, "
             "as after a rollback. To keep that, name it in the handler"
         )
         # Brokers refuse to remove a dead-letter topic that the remaining options need.
