@@ -97,7 +97,10 @@ def superseding_keys(topic: str, batch: DecodedBatch) -> list[bytes]:
 def is_repeated_as_letter(
     topic: str, headers: Headers, named: Container[str], reads: Callable[[str], bool]
 ) -> bool:
-    """Tell whether a reader gets a dead letter only through a pattern, and also reads its source topic.
+    """Tell whether a record is a dead letter that repeats a record which the reader also gets.
+
+    That happens if a pattern of the reader matches both the dead-letter topic and the original topic. A
+    reader that names the dead-letter topic wants the dead letters, so they are no repeats for it.
 
     Args:
         named: the topics that the reader names.

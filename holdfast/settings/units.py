@@ -158,7 +158,7 @@ class Bytes(Count):
 
 
 class Milliseconds(Count):
-    """Converts a duration that Python counts in milliseconds."""
+    """Converts between a duration as text, such as "30s", and the milliseconds that Python calls take."""
 
     metavar = "DURATION"
     is_amount = True
