@@ -111,7 +111,8 @@ if TYPE_CHECKING:
     )
     from holdfast.client.model.verdict import Outcome, Verdict
     from holdfast.client.options import ClientOptions
-    from holdfast.client.publishing.transaction import Transaction, TransactionResult
+    from holdfast.client.publishing.commit import TransactionResult
+    from holdfast.client.publishing.transaction import Transaction
     from holdfast.client.tables.table import Table
     from holdfast.common.group_position import GroupPosition
     from holdfast.common.worker_states import WorkerState, WorkerStatus
@@ -205,7 +206,8 @@ _HOMES = {
     "client.model.schemas": ("SchemaInfo", "SchemaProblem", "SchemaReport"),
     "client.blocking.client": ("SyncClient", "SyncSubscription", "connect_sync"),
     "client.blocking.transaction": ("SyncTransaction",),
-    "client.publishing.transaction": ("Transaction", "TransactionResult"),
+    "client.publishing.commit": ("TransactionResult",),
+    "client.publishing.transaction": ("Transaction",),
     "client.blocking.membership": ("SyncMembership",),
     "client.model.types": (
         "Ack",

@@ -16,7 +16,8 @@ from holdfast.client.handlers.runner import Runner
 from holdfast.client.model import events, verdict
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.types import Record
-from holdfast.client.publishing.transaction import Transaction, TransactionResult
+from holdfast.client.publishing.commit import TransactionResult
+from holdfast.client.publishing.transaction import Transaction
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, TransactionRefusedError
 from holdfast.v1 import bus_pb2
 
@@ -268,14 +269,15 @@ class HandlerNotes:
             self.member._say(spot, outcome, delay_ms, fence)
 
     def _transacted(self, transaction: Transaction) -> Transacted:
-        records = [(topic, transaction._topics[topic].records[at]) for topic, at in transaction._order]
+        commit = transaction._commit
+        records = [(topic, commit.topics[topic].records[at]) for topic, at in commit.order]
         return Transacted(
             client=self._client,
-            transaction=transaction._request.transaction_id.hex(),
+            transaction=commit.request.transaction_id.hex(),
             started=self._clock(),
             consumed=[
                 Consumption(source.group, *spot, self._fence(spot))
-                for source, consumed in transaction._consumed.values()
+                for source, consumed in commit.consumed.values()
                 for spot in consumed
             ],
             published=[

@@ -13,7 +13,8 @@ from holdfast.chaos.members.handling import Item
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.workers import Work, Worker
 from holdfast.client.model.types import Record
-from holdfast.client.publishing.transaction import Consumer, Transaction
+from holdfast.client.publishing.commit import Consumer
+from holdfast.client.publishing.transaction import Transaction
 from holdfast.errors import HoldfastError, NoLeaderError, OverloadedError, TransactionRefusedError
 
 #: What is made of the records: one in each, within one transaction.
@@ -221,7 +222,7 @@ class Transactor(Worker):
         )
         self.history.add(note)
         transaction = self._bus_now.transaction(timeout=self.rng.choice(_TIMEOUTS))
-        transaction._request.transaction_id = identity
+        transaction._commit.request.transaction_id = identity
         try:
             async with transaction:
                 for topic, value, key in made:

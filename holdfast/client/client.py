@@ -127,6 +127,7 @@ class Client(
                 lag=self.lag,
                 group_position=self.group_position,
                 level=lambda needed: level_of(self._connected, None, needed),
+                transaction_id=lambda: self._effects.transaction_id(),  # noqa: PLW0108 (as above)
             )
         )
         self._closed = False
@@ -153,7 +154,7 @@ class Client(
             return self
         self._session = Session(connection, self.options)
         self._subscriptions = self._session.subscriptions
-        self._commits = OrderedCommits(self.transaction)
+        self._commits = OrderedCommits(self._effects.transaction_id)
         self._closed = False
         return self
 

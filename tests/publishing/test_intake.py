@@ -18,7 +18,7 @@ AUDIT = "holdfast.audit"
 @pytest.fixture
 async def test(monkeypatch):
     # Holds then outlast any delay on a busy machine, and end only when their cause does.
-    monkeypatch.setattr("holdfast.client.publishing.transaction._ROUND_SECONDS", 30.0)
+    monkeypatch.setattr("holdfast.client.publishing.commit._ROUND_SECONDS", 30.0)
     monkeypatch.setattr(backlog, "LONGEST_HOLD_S", 30.0)
     async with TestBus(holdfast.connect("broker.invalid:7450")) as test:
         yield test

@@ -11,7 +11,8 @@ import pytest
 
 from holdfast.client.model.times import EventTimes
 from holdfast.client.model.types import Record
-from holdfast.client.publishing.transaction import MAX_BYTES, Transaction
+from holdfast.client.publishing.commit import MAX_BYTES
+from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Tries
@@ -279,7 +280,7 @@ async def test_a_retry_uses_the_new_leases_after_a_leader_change() -> None:
 
 
 async def test_a_session_that_stays_unknown_is_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("holdfast.client.publishing.transaction._NOTICE_SECONDS", 0.1)
+    monkeypatch.setattr("holdfast.client.publishing.commit._NOTICE_SECONDS", 0.1)
     member = Member()
     member.leases = {5: 2}
     connection = Scripted(*[NotDeliveredError("no session")] * 50)

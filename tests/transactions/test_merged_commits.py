@@ -186,10 +186,10 @@ async def test_a_lost_answer_is_asked_for_again_and_stores_nothing_twice(test, w
 
 
 async def test_an_unknown_outcome_reaches_every_part_and_costs_no_attempt(test, monkeypatch):
-    errors, commit = [], Transaction._commit
+    errors, commit = [], merged_commits._Whole._commit
 
     async def time_out_once(self, tries):
-        if errors or not self._parts:
+        if errors:
             return await commit(self, tries)
         tries.uncertain = True
         raise OutcomeUnknownError("no answer")
@@ -202,7 +202,7 @@ async def test_an_unknown_outcome_reaches_every_part_and_costs_no_attempt(test, 
             errors.append(error)
             raise
 
-    monkeypatch.setattr(Transaction, "_commit", time_out_once)
+    monkeypatch.setattr(merged_commits._Whole, "_commit", time_out_once)
     assert sorted(await run(test, 10, handle, **LAST_TRY)) == list(range(10))
     assert len(set(map(id, errors))) == 10
 

@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 import holdfast
-from holdfast.client.publishing.transaction import Transaction
+from holdfast.client.publishing.commit import Commit
 from holdfast.client.transport.connection import Connection
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import (
@@ -305,7 +305,7 @@ async def test_a_lost_try_and_a_refused_retry_store_nothing_twice(bus, wire, arr
 
 
 async def test_an_unexpected_error_after_the_commit_sends_no_part_again(bus, monkeypatch):
-    monkeypatch.setattr(Transaction, "_conclude", lambda *_: 1 / 0)
+    monkeypatch.setattr(Commit, "_conclude", lambda *_: 1 / 0)
     assert await outcomes([delay(bus, value) for value in (b"a", b"b", b"c")]) == ["ZeroDivisionError"] * 3
     assert await values(bus) == [b"a", b"b", b"c"]
 

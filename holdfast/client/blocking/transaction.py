@@ -11,7 +11,8 @@ from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.times import Duration, Time
 from holdfast.client.model.types import Record
-from holdfast.client.publishing.transaction import Transaction, TransactionResult
+from holdfast.client.publishing.commit import TransactionResult
+from holdfast.client.publishing.transaction import Transaction
 
 
 class SyncTransaction:

@@ -78,6 +78,7 @@ class Starter:
         process: returns the process of a new runner.
         locks: the lock of each group's ``GroupSetup``.
         level: returns the cluster's feature level, given the level that the caller hopes for.
+        transaction_id: returns the id of a merged transaction.
     """
 
     topic: Callable[[str], Awaitable[TopicInfo]]
@@ -95,6 +96,7 @@ class Starter:
     locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     level: Callable[[int], Awaitable[int]] | None = None
     group_position: ReadPosition | None = None
+    transaction_id: Callable[[], bytes] = REAL.transaction_id
 
     def start(
         self,
@@ -201,7 +203,7 @@ class Starter:
         runner = self.make_runner(
             handler,
             member,
-            transaction=partial(self._transaction, MergedCommits(self.transaction)),
+            transaction=partial(self._transaction, MergedCommits(self.transaction_id)),
             links=self.links,
             join_replay=join_replay if handler.for_replays else None,
             live=live,

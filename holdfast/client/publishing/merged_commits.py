@@ -11,11 +11,14 @@ import asyncio
 import math
 from collections.abc import Callable
 from contextvars import copy_context
+from itertools import islice
 from typing import NamedTuple
 
-from holdfast.client.publishing.transaction import PartWithdrawnError, Transaction, TransactionResult
+from holdfast.client.publishing.commit import Commit, TransactionResult, align_keys
 from holdfast.client.transport.connection import Tries
+from holdfast.client.transport.shared_requests import method_for
 from holdfast.errors import ClosedError, HoldfastError, OutcomeUnknownError
+from holdfast.v1 import bus_pb2
 
 #: A transaction larger than this is committed by itself, so that it does not delay small transactions.
 _MAX_PART_BYTES = 16 << 10
@@ -35,6 +38,10 @@ _LINGER_SECONDS = 0.05
 _TURNS = 16
 
 
+class _PartWithdrawnError(Exception):
+    """Says that a merged transaction will never commit, because the caller of one part has given up."""
+
+
 class _Kind(NamedTuple):
     """Describes the transactions that wait together, so that a delayed kind holds up no other."""
 
@@ -49,14 +56,14 @@ class _Kind(NamedTuple):
     is_separate: bool
 
     @classmethod
-    def of(cls, part: Transaction) -> _Kind:
-        delays = part._request.delays
+    def of(cls, part: Commit) -> _Kind:
+        delays = part.request.delays
         return cls(
-            frozenset(part._topics),
+            frozenset(part.topics),
             frozenset(change.topic for change in delays),
-            has_records=bool(part._order) or not all(change.cancel for change in delays),
-            has_keys=any(records.idempotency_keys for records in part._topics.values()),
-            is_separate=part._request.refuse_partial_repeat or any(change.audit for change in delays),
+            has_records=bool(part.order) or not all(change.cancel for change in delays),
+            has_keys=any(records.idempotency_keys for records in part.topics.values()),
+            is_separate=part.request.refuse_partial_repeat or any(change.audit for change in delays),
         )
 
 
@@ -65,13 +72,13 @@ class Merge:
 
     def __init__(self) -> None:
         #: The parts whose callers still wait. The result None tells a caller to send its part alone.
-        self.parts: dict[Transaction, asyncio.Future[TransactionResult | None]] = {}
+        self.parts: dict[Commit, asyncio.Future[TransactionResult | None]] = {}
         self.share = 0.0
         self.task: asyncio.Task[None] | None = None
         #: This future is cancelled when no caller waits for the merge any more.
         self.over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    def leave(self, part: Transaction) -> None:
+    def leave(self, part: Commit) -> None:
         """Forget a part, and stop retrying once no caller waits."""
         del self.parts[part]
         if not self.parts:
@@ -90,31 +97,31 @@ class MergedCommits:
     """Merges only transactions of one kind, so that a delayed topic holds up no other.
 
     Args:
-        begin: makes an empty transaction.
+        new_id: returns the id of a new transaction.
     """
 
-    def __init__(self, begin: Callable[[], Transaction]) -> None:
-        self._begin = begin
+    def __init__(self, new_id: Callable[[], bytes]) -> None:
+        self._new_id = new_id
         self._unsent: dict[_Kind, list[Merge]] = {}
         self._senders: set[asyncio.Task[None]] = set()
         #: Merges are sent in this context, so that they do not join the trace of whichever record came first.
         self._context = copy_context()
 
-    async def commit(self, part: Transaction) -> TransactionResult:
+    async def commit(self, part: Commit) -> TransactionResult:
         """Commit a transaction, with others if possible. See ``Transaction.commit`` for the errors."""
         if (merge := self.add(part)) is None:
-            return await part._send()
+            return await part.send()
         try:
-            return await merge.parts[part] or await part._send()
+            return await merge.parts[part] or await part.send()
         finally:
             merge.leave(part)
 
-    def open_for(self, part: Transaction) -> Merge | None:
+    def open_for(self, part: Commit) -> Merge | None:
         """Return the unsent merge that a part would join now, if there is one."""
         unsent = self._unsent.get(_Kind.of(part))
         return unsent[-1] if unsent and unsent[-1].share + _share_of(part) <= 1 else None
 
-    def add(self, part: Transaction) -> Merge | None:
+    def add(self, part: Commit) -> Merge | None:
         """Add a part to a merge, which the caller must leave again. Return None if it has to go alone."""
         if (share := _share_of(part)) > 1:
             return None
@@ -150,8 +157,8 @@ class MergedCommits:
 
     async def _send(self, merge: Merge) -> None:
         parts = [part for part, answer in merge.parts.items() if not answer.done()]
-        places = [place for part in parts for _, records in part._consumed.values() for place in records]
-        names = [(each.topic, each.name) for part in parts for each in part._request.delays if each.name]
+        places = [place for part in parts for _, records in part.consumed.values() for place in records]
+        names = [(each.topic, each.name) for part in parts for each in part.request.delays if each.name]
         try:
             if len(set(places)) < len(places):
                 # Two parts consume one record. Send all parts alone, so that brokers refuse the second.
@@ -166,12 +173,12 @@ class MergedCommits:
         finally:
             merge.send_rest_alone()
 
-    async def _answer(self, merge: Merge, parts: list[Transaction]) -> None:
+    async def _answer(self, merge: Merge, parts: list[Commit]) -> None:
         """Send those of the parts that still wait as one. If brokers refuse that, the parts keep waiting."""
         answers = {part: answer for part in parts if (answer := merge.parts.get(part)) and not answer.done()}
         try:
-            results = await _send_merged(self._begin(), list(answers)) if len(answers) > 1 else []
-        except PartWithdrawnError:
+            results = await _Whole(self._new_id(), list(answers)).send_parts() if len(answers) > 1 else []
+        except _PartWithdrawnError:
             await self._answer(merge, parts)
         except Exception as error:  # noqa: BLE001  (every caller raises it)
             for answer in answers.values():
@@ -183,35 +190,103 @@ class MergedCommits:
                     answer.set_result(result)
 
 
-async def _send_merged(whole: Transaction, parts: list[Transaction]) -> list[TransactionResult]:
-    """Return the parts' results, or none if each has to go alone. An error is that of every part."""
-    tries = Tries()
-    try:
-        return await whole._send_merged(parts, tries)
-    except HoldfastError as error:
-        if whole._consumed:
-            # Fail all parts, because the merge may be stored. A part that was then sent alone would be
-            # refused, although it has committed.
-            if error.retriable and tries.uncertain:
-                raise
-        elif error.retriable or isinstance(error, ClosedError):
-            raise  # No part could retry alone: all deadlines are over, or the client is closed.
-        elif tries.uncertain and not await whole._revoke():
+class _Whole(Commit):
+    """Holds the contents of several transactions with the same topics. After a failure, each can go alone."""
+
+    def __init__(self, transaction_id: bytes, parts: list[Commit]) -> None:
+        deadline, timeout = max((part.deadline, part.timeout) for part in parts)
+        super().__init__(parts[0].connection, bus_pb2.TransactRequest(transaction_id=transaction_id), timeout)
+        self.deadline, self._parts = deadline, parts
+        self.topics = {topic: bus_pb2.TopicRecords(topic=topic) for topic in parts[0].topics}
+        for part in parts:
+            self.request.delays.extend(part.request.delays)
+            self.order += [(topic, len(self.topics[topic].records) + at) for topic, at in part.order]
+            for topic, records in part.topics.items():
+                self.topics[topic].MergeFrom(records)
+                # A handler's merges are small and follow each other, so they are spread as wholes. Dividing
+                # them would cost the brokers a batch for almost every record.
+                if not part.consumed:
+                    self.topics[topic].part_sizes.append(len(records.records))
+                align_keys(self.topics[topic], len(records.idempotency_keys))
+            for source, consumed in part.consumed.values():
+                for record in consumed.values():
+                    self.consume(source, record)
+
+    async def send_parts(self) -> list[TransactionResult]:
+        """Return the parts' results, or none if each has to go alone. An error is that of every part."""
+        tries, leases = Tries(), self._leases()
+        try:
+            return self._split(self._conclude(await self._commit(tries), leases))
+        except HoldfastError as error:
+            if self.consumed:
+                # Fail all parts, because the merge may be stored. A part that was then sent alone would be
+                # refused, although it has committed.
+                if error.retriable and tries.uncertain:
+                    raise
+            elif error.retriable or isinstance(error, ClosedError):
+                raise  # No part could retry alone: all deadlines are over, or the client is closed.
+            elif tries.uncertain and not await self._revoke():
+                raise OutcomeUnknownError(f"a try got no answer, and the retry failed: {error}") from error
+            return []
+
+    def _may_retry(self, error: HoldfastError, tries: Tries) -> bool:
+        # A merge that consumes records is not retried as a whole, because one part may be the cause.
+        return error.retriable and (tries.uncertain or not self.consumed)
+
+    async def _before_retry(self, tries: Tries) -> None:
+        """Withdraw a part that has timed out or was cancelled, or a retry could commit it much later."""
+        has_failed_part = not self.consumed and any(part.has_failed for part in self._parts)
+        if has_failed_part and (not tries.uncertain or await self._revoke()):
+            raise _PartWithdrawnError
+
+    def _split(self, whole: TransactionResult) -> list[TransactionResult]:
+        """Return the result of each part."""
+        acks, delayed, cancelled = iter(whole.acks), iter(whole.delayed), iter(whole.cancelled)
+        results = []
+        for part in self._parts:
+            cancels = sum(change.cancel for change in part.request.delays)
+            results.append(
+                TransactionResult(
+                    tuple(islice(acks, len(part.order))),
+                    tuple(islice(delayed, len(part.request.delays) - cancels)),
+                    tuple(islice(cancelled, cancels)),
+                )
+            )
+        return results
+
+    async def _revoke(self) -> bool:
+        """Make sure that no try of this transaction commits any more, and return True if none has.
+
+        Brokers commit only the first transaction with an id, so one without an effect takes this id.
+
+        Raises:
+            OutcomeUnknownError: brokers did not take that transaction.
+        """
+        request = self.request
+        topic = next(iter(self.topics), None) or request.delays[0].topic
+        blank = bus_pb2.TransactRequest(transaction_id=request.transaction_id)
+        blank.delays.add(topic=topic, name=request.transaction_id.hex(), cancel=True)
+        left = max(self.deadline - asyncio.get_running_loop().time(), 0.001)
+        try:
+            response = await self.connection.call(method_for(blank), blank, left)
+        except HoldfastError as error:
             raise OutcomeUnknownError(f"a try got no answer, and the retry failed: {error}") from error
-        return []
+        # Brokers answer with the result of the first transaction that had this id. The original has no delay
+        # or several delays, so exactly one delay shows that the blank request came first.
+        return len(response.delays) == 1
 
 
-def _share_of(part: Transaction) -> float:
+def _share_of(part: Commit) -> float:
     """Return how much of a merged transaction a part fills; more than 1 if it has to go alone."""
-    if not part._consumed:
-        records = len(part._order) + len(part._request.delays)
-        return max(part._bytes / _MAX_BYTES, records / _MAX_UNCONSUMED, part._sampled / _MAX_SAMPLED)
-    has_keys = any(records.idempotency_keys for records in part._topics.values())
-    if len(part._consumed) != 1 or part._request.delays or has_keys or part._bytes > _MAX_PART_BYTES:
+    if not part.consumed:
+        records = len(part.order) + len(part.request.delays)
+        return max(part.size / _MAX_BYTES, records / _MAX_UNCONSUMED, part.sampled / _MAX_SAMPLED)
+    has_keys = any(records.idempotency_keys for records in part.topics.values())
+    if len(part.consumed) != 1 or part.request.delays or has_keys or part.size > _MAX_PART_BYTES:
         return math.inf
-    [(_, consumed)] = part._consumed.values()
-    records = max(len(part._order), len(consumed))
-    return max(part._bytes / _MAX_BYTES, records / _MAX_RECORDS, part._sampled / _MAX_SAMPLED)
+    [(_, consumed)] = part.consumed.values()
+    records = max(len(part.order), len(consumed))
+    return max(part.size / _MAX_BYTES, records / _MAX_RECORDS, part.sampled / _MAX_SAMPLED)
 
 
 async def _collect(unsent: list[Merge]) -> bool:

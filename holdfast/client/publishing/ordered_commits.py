@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from holdfast.client.publishing.commit import Commit, TransactionResult
 from holdfast.client.publishing.merged_commits import Merge, MergedCommits
-from holdfast.client.publishing.transaction import Transaction, TransactionResult
 from holdfast.errors import DeadlineExceededError
 
 
@@ -36,19 +36,19 @@ class OrderedCommits:
     """Sends the transactions of a client, except those of its handlers.
 
     Args:
-        begin: makes an empty transaction.
+        new_id: returns the id of a new transaction.
     """
 
-    def __init__(self, begin: Callable[[], Transaction]) -> None:
-        self._merges = MergedCommits(begin)
+    def __init__(self, new_id: Callable[[], bytes]) -> None:
+        self._merges = MergedCommits(new_id)
         #: The latest call that has not ended, by topic and name of the delayed record.
         self._latest: dict[tuple[str, str], _Call] = {}
         self._under_way = 0
 
-    async def commit(self, part: Transaction) -> TransactionResult:
+    async def commit(self, part: Commit) -> TransactionResult:
         """Commit a transaction, with others if possible. See ``Transaction.commit`` for the errors."""
-        part._deadline = asyncio.get_running_loop().time() + part._timeout
-        names = {(change.topic, change.name) for change in part._request.delays if change.name}
+        part.deadline = asyncio.get_running_loop().time() + part.timeout
+        names = {(change.topic, change.name) for change in part.request.delays if change.name}
         call = _Call({self._latest[name] for name in names if name in self._latest})
         self._latest.update(dict.fromkeys(names, call))
         self._under_way += 1
@@ -57,15 +57,15 @@ class OrderedCommits:
             if (self._under_way > 1 or call.earlier) and (result := await self._merge(part, call)):
                 return result
             call.placed.set()
-            return await part._send()
+            return await part.send()
         finally:
             self._under_way -= 1
             self._leave(part, call, names)
 
-    async def _merge(self, part: Transaction, call: _Call) -> TransactionResult | None:
+    async def _merge(self, part: Commit, call: _Call) -> TransactionResult | None:
         """Return the result of a merged commit, or None when it is the part's turn to go alone."""
         try:
-            async with asyncio.timeout_at(part._deadline):
+            async with asyncio.timeout_at(part.deadline):
                 for each in call.earlier:
                     await each.placed.wait()
                 if call.earlier:
@@ -73,7 +73,7 @@ class OrderedCommits:
                     if merge is None or any(each.merge is not merge for each in call.earlier):
                         await call.wait_for_earlier()
                 # A transaction that acks records is not merged, as a merge could mix different members.
-                call.merge = None if part._consumed else self._merges.add(part)
+                call.merge = None if part.consumed else self._merges.add(part)
                 call.placed.set()
                 if call.merge is not None and (result := await call.merge.parts[part]):
                     return result
@@ -81,10 +81,10 @@ class OrderedCommits:
                 return None
         except TimeoutError:
             raise DeadlineExceededError(
-                f"no answer within {part._timeout:g} s; the transaction may have committed"
+                f"no answer within {part.timeout:g} s; the transaction may have committed"
             ) from None
 
-    def _leave(self, part: Transaction, call: _Call, names: set[tuple[str, str]]) -> None:
+    def _leave(self, part: Commit, call: _Call, names: set[tuple[str, str]]) -> None:
         """End a call. If its caller has given up, later calls still wait for what is in flight."""
 
         def end(_: object = None) -> None:

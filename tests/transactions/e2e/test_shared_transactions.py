@@ -24,7 +24,7 @@ from tests.support.brokers import error_of, leader_first, single, three
 @pytest.fixture(autouse=True)
 def unmerged(monkeypatch):
     """Send each transaction as one that cannot merge, because only those share requests."""
-    monkeypatch.setattr(OrderedCommits, "commit", lambda _, part: part._send())
+    monkeypatch.setattr(OrderedCommits, "commit", lambda _, part: part.send())
 
 
 @pytest.fixture

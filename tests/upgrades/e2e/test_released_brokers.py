@@ -12,8 +12,8 @@ from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.client.consuming.lease_clock import LeaseClock
 from holdfast.client.handlers.prefetch import Prefetch
+from holdfast.client.publishing.commit import Commit
 from holdfast.client.publishing.reservations import Reservations
-from holdfast.client.publishing.transaction import Transaction
 from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import FailedPreconditionError
 from tests.support.waiting import eventually, eventually_sync
@@ -153,7 +153,8 @@ async def test_brokers_that_guess_the_blame_get_merged_commits_which_keep_their_
             stored = [record async for record in bus.replay("out", linearizable=True)]
     assert sorted(record.value for record in stored) == sorted(values)
     assert max(uncommitted) == 4
-    assert sum(bool(tx._request.consume) for tx in transactions) < len(values) / 2, "few were sent alone"
+    sent_alone = sum(bool(tx._commit.request.consume) for tx in transactions)
+    assert sent_alone < len(values) / 2
 
 
 @pytest.mark.release
@@ -203,7 +204,7 @@ def test_the_threads_of_a_synchronous_client_share_commits_at_release_0_7(tmp_pa
     with cluster, holdfast.connect_sync(cluster.endpoints) as bus, ThreadPoolExecutor(16) as pool:
         bus.create_topic("t", idempotency_ttl_ms=60_000)
         eventually_sync(lambda: bus.status().level == 7)
-        with patch.object(Transaction, "_commit", autospec=True, side_effect=Transaction._commit) as commits:
+        with patch.object(Commit, "_commit", autospec=True, side_effect=Commit._commit) as commits:
             assert list(pool.map(remind, range(96))) == [True, False] * 48
         assert sorted(int(each.value) for each in bus.delayed("t")) == list(range(1, 96, 2))
         assert sorted(int(each.value) for each in bus.replay("t")) == list(range(96))
