@@ -26,7 +26,6 @@ def test_standard_output_is_one_object(line, expected, monkeypatch, capsys):
     status = ClusterStatus(members=members, removed=["n0"], leader_id="n2", level=4)
     bus = MagicMock()
     bus.__enter__.return_value.status.return_value = status
-    bus.__enter__.return_value.cluster_health.return_value.leader = None
     bus.__enter__.return_value.transfer_leadership.return_value = "n2"
     monkeypatch.setattr(cluster_changes, "_connect", lambda *_: bus)
     monkeypatch.setattr(cluster_changes, "_status", lambda _: status)

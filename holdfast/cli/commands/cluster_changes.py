@@ -245,10 +245,6 @@ def upgrade(
             check_names(_status(bus), without)
         bus.upgrade_cluster(without=without or ())
         level = bus.status().level
-        health = bus.cluster_health(timeout=_STATUS_S)
-    # An old leader knows of no higher level, so it reports success instead of naming the old brokers.
-    if health.leader is not None and health.leader.highest_level < health.info.highest_level:
-        note(f"warning: the level cannot rise, because the leader {health.leader_id} runs an older release")
     return Result({"level": level}, f"the cluster is at feature level {level}")
 
 

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from typing import Any, TypeVar
 
 from holdfast.client.calls.base import Calls
+from holdfast.client.model.cluster_health import StatusView
 from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.survey import NoAnswer
@@ -204,6 +205,14 @@ class ClusterCalls(Calls):
         Raises:
             FailedPreconditionError: a broker runs an older release, or is unreachable.
         """
+        # An old leader knows of no higher level, so it would report success instead of refusing.
+        view = await self._view()
+        if view and view.leader and view.level and view.leader.highest_level < view.level.highest_level:
+            raise FailedPreconditionError(
+                f"feature level {view.level.highest_level} waits for {view.leader.node_id}, which runs an "
+                "older release",
+                metadata={"node": view.leader.node_id},
+            )
         await self._change(Cluster.RaiseLevel, cluster_pb2.RaiseLevelRequest(without=list(without)), timeout)
 
     async def rewind_clock(self, *, timeout: Duration | None = None) -> None:
@@ -218,12 +227,17 @@ class ClusterCalls(Calls):
         request = cluster_pb2.RewindClockRequest(now_us=connection.effects.wall_us())
         await connection.call(Cluster.RewindClock, request, timeout, try_seconds=_REWIND_SECONDS)
 
-    async def _leader_status(self) -> cluster_pb2.ClusterStatus | None:
-        """Return the leader's status, or None while no leader answers."""
+    async def _view(self) -> StatusView | None:
+        """Return the status of all brokers, or None while no broker answers."""
         try:
             async with self._survey(_STATUS_SECONDS) as survey:
-                view = await survey.status()
+                return await survey.status()
         except UnavailableError:
+            return None
+
+    async def _leader_status(self) -> cluster_pb2.ClusterStatus | None:
+        """Return the leader's status, or None while no leader answers."""
+        if (view := await self._view()) is None:
             return None
         # A client without discovery may reach only followers, so a follower's status is the fallback.
         return view.leader or view.level

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import re
 import shutil
 import subprocess
 import sys
@@ -179,7 +180,9 @@ async def test_brokers_are_upgraded_one_by_one_and_back(
 
 @pytest.mark.slow
 @pytest.mark.timeout(180)
-def test_the_upgrade_command_warns_of_an_old_leader(tmp_path: Path, capsys) -> None:
+def test_the_upgrade_command_fails_beside_an_old_broker_whichever_broker_leads(
+    tmp_path: Path, capsys
+) -> None:
     with of_the_first_release(tmp_path, released.source(released.LAST_RELEASE)) as cluster:
         command = ["cluster", "upgrade", "-e", ",".join(cluster.endpoints)]
         leader = cluster.wait_leader()
@@ -188,8 +191,13 @@ def test_the_upgrade_command_warns_of_an_old_leader(tmp_path: Path, capsys) -> N
         follower = max(cluster.brokers.keys() - {leader})
         restart(cluster, follower, None)
         wait_until(cluster, lambda: bool(cluster.status(follower).leader_id))
-        assert run_command(command) == 0
-        assert "runs an older release" in capsys.readouterr().err
+        for leads in (leader, follower):
+            assert run_command(["cluster", "lead", leads, *command[2:]]) == 0
+            capsys.readouterr()
+            assert run_command(command) == 1
+            assert re.search(
+                f"level {LATEST} waits for n., which runs an older release", capsys.readouterr().err
+            )
 
 
 @pytest.mark.slow
