@@ -344,6 +344,9 @@ class SyncClient(BlockingCalls):
         if self._inner.has_opened:
             self._loop.call(self._client.stop, seconds_of(grace, "grace"))
 
+    def _abort(self) -> None:
+        self._client._abort()
+
     # -- the thread ----------------------------------------------------------------------
 
     def _run(self, work: Coroutine[Any, Any, _T]) -> _T:

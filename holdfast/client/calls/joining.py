@@ -292,6 +292,10 @@ class MemberCalls(Calls):
         """
         self._host.stop(seconds_of(grace, "grace"))
 
+    def _abort(self) -> None:
+        """Do what a second signal does to a stopping worker. Any thread may call this."""
+        self._host.abort()
+
 
 def _check_static_member(member_id: str | None, static_grace: float | None) -> None:
     if member_id is not None and not isinstance(member_id, str):

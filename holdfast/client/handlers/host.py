@@ -265,9 +265,16 @@ class HandlerHost:
 
     def interrupt(self, grace: float) -> None:
         """Handle Ctrl-C or SIGTERM: stop gracefully on the first signal, and at once on the second."""
-        if not self._signalled:
+        if self._signalled:
+            self.abort()
+        else:
             self._signalled = True
             self.stop(grace)
+
+    def abort(self) -> None:
+        """Cancel the running calls, and leave the groups at once. Any thread may call this method."""
+        if self._running and self._loop is not None and threading.current_thread() is not self._thread:
+            self._loop.call_soon_threadsafe(self.abort)
             return
         running = sum(runner.busy for runner in self._runners)
         if running:

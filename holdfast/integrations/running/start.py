@@ -46,7 +46,7 @@ class WorkerStart(ExitStack):
     def serve(self) -> int | None:
         """Begin to answer the supervisor or the probes, if there are any, and return the probes' port."""
         if self._channel is not None:
-            answer_supervisor(self._channel, self._current_status, self._stop)
+            answer_supervisor(self._channel, self._current_status, self._stop, self._cancel)
             self._channel = None
         if self._health is not None and self._port is None:
             self._port = self.enter_context(serve_probes(self._health, self._current_status))
@@ -69,6 +69,10 @@ class WorkerStart(ExitStack):
         elif self._status.state is not WorkerState.STOPPING:
             self._status = WorkerStatus(WorkerState.STOPPING)
             os.kill(os.getpid(), signal.SIGTERM)
+
+    def _cancel(self) -> None:
+        if self.bus:
+            self.bus._abort()
 
     @contextmanager
     def waiting_for_brokers(self) -> Iterator[None]:

@@ -31,8 +31,8 @@ CHANNEL = "HOLDFAST_SUPERVISOR_FD"
 NUMBER = "HOLDFAST_WORKER_NUMBER"
 #: This variable names the file descriptor on which a supervised process reports a sound start.
 _START_PIPE = "HOLDFAST_SUPERVISOR_START_FD"
-#: The supervisor sends one of these requests, and the process answers both with its status.
-_REPORT, _STOP = b"?", b"!"
+#: The supervisor sends one of these requests, and the process answers each with its status.
+_REPORT, _STOP, _CANCEL = b"?", b"!", b"x"
 _POLL_SECONDS = 0.1
 #: A process that does not answer for this long is stuck.
 _SILENT_SECONDS = 30.0
@@ -45,8 +45,6 @@ _FAILED_STARTS = 5
 _CLOSING_SECONDS = 60.0
 #: A command ends with this status if it cannot load the program.
 _USAGE = 2
-#: A process exits with one of these codes if SIGINT or SIGTERM ends it without a handler.
-_INTERRUPTED = (128 + signal.SIGINT, -signal.SIGINT, -signal.SIGTERM)
 _PASSED_ON: tuple[signal.Signals, ...] = ()
 # Windows lacks these signals. It cannot use --workers, but it still imports this module.
 if sys.platform != "win32":
@@ -58,14 +56,18 @@ def _kill_group(leader: int) -> None:
         os.killpg(leader, signal.SIGKILL)
 
 
-def answer_supervisor(channel: int, status: Callable[[], WorkerStatus], stop: Callable[[], object]) -> None:
+def answer_supervisor(
+    channel: int, status: Callable[[], WorkerStatus], stop: Callable[[], object], cancel: Callable[[], object]
+) -> None:
     """Answer the supervisor's requests on a thread, and kill this process when the supervisor is gone."""
 
     def answer() -> None:
         with socket.socket(fileno=channel) as stream, suppress(ConnectionError):
             while request := stream.recv(1):
-                if request == _STOP:
+                if request != _REPORT:
                     stop()
+                if request == _CANCEL:
+                    cancel()
                 now = status()
                 stream.sendall(f"{now.state.name} {now.reason:.500}".encode(errors="replace"))
         _kill_group(0)
@@ -172,7 +174,8 @@ class Supervisor:
         self._count, self._grace = count, grace
         self._processes: list[_Process] = []
         self._kill_at = math.inf
-        self._has_cancelled = False
+        #: The request that a stopping process gets.
+        self._request = _STOP
 
     def status(self) -> WorkerStatus:
         """Return the status of the process that is furthest from working. Any thread may ask."""
@@ -245,7 +248,9 @@ class Supervisor:
     def _wait_for_all(self) -> int:
         """Stop the processes, and return the first status of a failure, or 0."""
         failure, running = 0, [each for each in self._processes if each.restart_at == math.inf]
-        logger.info("stopping %d processes; a second signal cancels their calls", len(running))
+        logger.info(
+            "stopping %d processes; a second signal cancels their calls, and a third kills them", len(running)
+        )
         for process in running:
             if process.answered == math.inf:
                 process.popen.terminate()
@@ -253,15 +258,13 @@ class Supervisor:
             for process in list(running):
                 if process.answered < math.inf:
                     # Do not signal: systemd may have done so, and a second signal cancels running handlers.
-                    process.ask(_STOP)
+                    process.ask(self._request)
                 process.status = WorkerStatus(WorkerState.STOPPING)
                 if time.monotonic() >= self._kill_at:
                     process.close()
                 if (code := process.popen.poll()) is not None:
                     running.remove(process)
-                    # A worker that was already exiting may die of the second signal, which is not a failure.
-                    was_interrupted = self._has_cancelled and code in _INTERRUPTED
-                    if code and not was_interrupted and (process.answered < math.inf or code == _USAGE):
+                    if code and (process.answered < math.inf or code == _USAGE):
                         logger.error("process %d %s", process.popen.pid, _describe_end(code))
                         failure = failure or max(code, 1)
             self._end_round()
@@ -270,12 +273,10 @@ class Supervisor:
     def _stop(self, number: int = 0, _: object = None) -> None:
         if self._kill_at == math.inf:
             self._kill_at = time.monotonic() + self._grace + _CLOSING_SECONDS
+        elif number and self._request == _STOP:
+            self._request = _CANCEL
         elif number:
-            self._has_cancelled = True
-            # A worker cancels its calls at its second signal. Send two different signals, because the kernel
-            # may merge two equal ones.
-            self._pass_on(signal.SIGTERM)
-            self._pass_on(signal.SIGINT)
+            self._kill_at = time.monotonic()
 
     def _pass_on(self, number: int, _: object = None) -> None:
         for process in self._processes:

@@ -103,15 +103,42 @@ async def test_a_killed_worker_is_replaced_and_a_signal_to_all_processes_counts_
         await eventually(lambda: not runs(child))
 
 
+CLOSING = """
+from contextlib import asynccontextmanager
+
+@asynccontextmanager
+async def lifespan(bus):
+    yield
+    logging.info("closing")
+    while not os.path.exists("closed"):
+        time.sleep(0.02)
+
+bus.lifespan = lifespan
+"""
+
+
 @pytest.mark.slow
-async def test_a_second_signal_cancels_the_calls(tmp_path, address):
-    async with supervised(tmp_path, APP.format(connect="connect", address=address)) as (process, logged):
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_a_second_signal_cancels_the_calls_and_only_a_third_ends_a_lifespan(
+    tmp_path, address, is_killed
+):
+    program = APP.format(connect="connect", address=address) + CLOSING
+    async with supervised(tmp_path, program) as (process, logged):
         await logged("first began")
+        await logged("the worker is working", 2)
         process.send_signal(signal.SIGINT)
         await logged("stopping when what runs has ended")
+        await logged("closing")
         process.send_signal(signal.SIGINT)
-        await logged("calls cancelled and given back: 1")
-        assert await process.wait() == 0
+        await logged("closing", 2)
+        if is_killed:
+            process.send_signal(signal.SIGINT)
+            await logged("was killed by signal 9", 2)
+        else:
+            (tmp_path / "closed").touch()
+            await logged("holdfast.run.* stopped", 2)
+        assert await process.wait() == is_killed
+        assert len(await logged("calls cancelled and given back: 1")) == 1
 
 
 @pytest.mark.slow
