@@ -48,9 +48,9 @@ def _check_copies(rest: RouteAtRest, originals: dict[Origin, Original], findings
         if (copy.value, copy.key) != (original.value, original.key):
             findings.add("route-foreign", f"route {rest.route} has changed {original} into {copy}")
         topic, partition, offset = copy.origin
-        lane = copy.repair, copy.key
-        is_late = bool(copy.key) and original.rank < last_rank.get(lane, original.rank)
-        if is_late or offset < last_offset.get((lane, topic, partition), offset):
+        repair_and_key = copy.repair, copy.key
+        is_late = bool(copy.key) and original.rank < last_rank.get(repair_and_key, original.rank)
+        if is_late or offset < last_offset.get((repair_and_key, topic, partition), offset):
             detail = f"route {rest.route} has copied {copy.origin} behind a later record of key {copy.key!r}"
             findings.add("route-order", detail)
-        last_rank[lane], last_offset[lane, topic, partition] = original.rank, offset
+        last_rank[repair_and_key], last_offset[repair_and_key, topic, partition] = original.rank, offset

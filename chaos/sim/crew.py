@@ -1,4 +1,4 @@
-"""Programs whose handlers the SDK runs: lanes, batches, timeouts, breakers, hooks, stops and deaths."""
+"""Programs whose handlers the SDK runs: key queues, batches, timeouts, breakers, hooks, stops and deaths."""
 
 from __future__ import annotations
 

@@ -185,7 +185,7 @@ def _jitter_by_chance() -> AbstractContextManager[None]:
 # -- queues ---------------------------------------------------------------------
 
 
-def _lane_opens_on_nack() -> AbstractContextManager[None]:
+def _queue_opens_on_nack() -> AbstractContextManager[None]:
     """What failed waits, and the next record of its key does not."""
     stock = Flow.charge_lease
 
@@ -198,7 +198,7 @@ def _lane_opens_on_nack() -> AbstractContextManager[None]:
     return replaced(KeyedFlow, "charge_lease", charge)
 
 
-def _lane_follows_floor() -> AbstractContextManager[None]:
+def _queue_follows_floor() -> AbstractContextManager[None]:
     """A floor that passes a record frees its key, though somebody works on it."""
     stock = Flow.raise_floor
 
@@ -393,8 +393,8 @@ PLANTED = (
     Planted("dead_apart", "a dead letter and its record's end are two operations", _dead_apart),
     Planted("snapshot_without_retries", "a snapshot leaves waiting records out", _snapshot_without_retries),
     Planted("jitter_by_chance", "each node draws its own backoff", _jitter_by_chance),
-    Planted("lane_opens_on_nack", "the next of a key goes while one waits", _lane_opens_on_nack),
-    Planted("lane_follows_floor", "a floor that passes a record frees its key", _lane_follows_floor),
+    Planted("queue_opens_on_nack", "the next of a key goes while one waits", _queue_opens_on_nack),
+    Planted("queue_follows_floor", "a floor that passes a record frees its key", _queue_follows_floor),
     Planted("key_moves_early", "a key changes its member before its ack is durable", _key_moves_early),
     Planted("behind_a_nack", "in order, what lies behind a failure stays valid", _behind_a_nack),
     Planted("behind_a_silence", "a frozen member keeps what lies behind a redelivery", _behind_a_silence),

@@ -20,7 +20,7 @@ from holdfast.client.handlers.verdicts import Verdicts
 from holdfast.client.model.verdict import Outcome, Verdict
 
 
-def _lane_freed_early() -> AbstractContextManager[None]:
+def _queue_freed_early() -> AbstractContextManager[None]:
     """A call that is told to end is given up then, and the next of its queue begun."""
     return replaced(RunnerCore, "abandons_on_cancel", lambda *_: True)
 
@@ -71,7 +71,7 @@ def _run_goes_on() -> AbstractContextManager[None]:
 
 PLANTED = (
     Planted("run_goes_on", "a key's run continues behind a failed record", _run_goes_on),
-    Planted("lane_freed_early", "a queue continues before its cancelled call has ended", _lane_freed_early),
+    Planted("queue_freed_early", "a queue continues before its cancelled call has ended", _queue_freed_early),
     Planted("stop_charges", "what a stop ends is charged an attempt", _stop_charges),
     Planted("let_go_early", "a partition is released before its hook has returned", _let_go_early),
     Planted("open_unhooked", "records are handled while their hook is called", _open_unhooked),

@@ -212,7 +212,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self.queued = False
         self._loops = loops
         self._world = loops.world
-        self._lane = f"timer {name}"
+        self._source = f"timer {name}"
         self._clock = clock
         self._ready: deque[Handle | Timer] = deque()
         self._tasks_made = 0
@@ -253,7 +253,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         timer = Timer(callback, args, copy_context() if context is None else context, when)
         if not self.dead and not self._burying:
             at = when if self._clock is None else self._clock.world_time(when)
-            timer.entry = self._world.at(at, lambda: self._due(timer), self._lane)
+            timer.entry = self._world.at(at, lambda: self._due(timer), self._source)
         return timer
 
     def call_later(

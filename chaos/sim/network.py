@@ -91,7 +91,7 @@ class _Link:
         blocked: nothing passes in this direction, and nobody notices.
         heard: a frame has arrived since the link came up.
         latency: seconds, uniform; None: as the network's.
-        lane: of its frames, see ``World.at``.
+        source: of its frames, see ``World.at``.
         kept: the latest frames that were sent and their kinds, for ``haunt`` and ``echo``.
     """
 
@@ -102,7 +102,7 @@ class _Link:
     heard: bool = False
     last_arrival: float = 0.0
     latency: tuple[float, float] | None = None
-    lane: str = ""
+    source: str = ""
     kept: deque[tuple[str, _Carried]] = field(default_factory=lambda: deque(maxlen=_KEPT))
 
 
@@ -124,7 +124,7 @@ class SimNetwork:
         self.frames_sent = 0
         self.bytes_sent = 0
         self._rng = world.stream("network")
-        self._links = {(a, b): _Link(lane=f"{a} > {b}") for a in node_ids for b in node_ids if a != b}
+        self._links = {(a, b): _Link(source=f"{a} > {b}") for a in node_ids for b in node_ids if a != b}
         self._cuts: set[frozenset[str]] = set()
         self._transports: dict[str, SimTransport] = {}
         self._boots = 0
@@ -373,12 +373,12 @@ class SimNetwork:
                 link.heard = True
                 self._transports[receiver].push(carried.message(sender))
 
-        lane = link.lane
-        self.world.at(arrival, arrive, lane)
+        source = link.source
+        self.world.at(arrival, arrive, source)
         if self.bandwidth:
             self._trickle(link, sender, receiver, arrival - size / self.bandwidth, arrival)
         if self.duplicate and passed.WhichOneof("body") in _GHOSTLY and rng.random() < self.duplicate:
-            self.world.at(arrival + high * rng.random(), arrive, lane)
+            self.world.at(arrival + high * rng.random(), arrive, source)
         return True
 
     def _trickle(self, link: _Link, sender: str, receiver: str, begin: float, end: float) -> None:

@@ -9,8 +9,8 @@ may come in, a timer may be due, or the engine may report.
 What is drawn is what a broker can show, and nothing else:
 
 - Frames and messages of one connection and direction stay in order, and the
-  timers of a process; see ``lane`` in ``World.at``. Faults, and what else has
-  no lane, are passed by nothing that was scheduled.
+  timers of a process; see ``source`` in ``World.at``. Faults, and what else has
+  no source, are passed by nothing that was scheduled.
 - A loop runs whole rounds, as asyncio does: what is due when a round begins,
   in order. Arrivals, timers and turns come between two rounds.
 - An engine turns at most once in a step. Its reports go to the end of the
@@ -110,9 +110,9 @@ class Moments:
             if at < last:
                 if loops.active:
                     self._rounds(told)
-                _, _, action, lane = entries[at]
+                _, _, action, source = entries[at]
                 if action is not None:
-                    told.append(lane or "other")
+                    told.append(source or "other")
                     action()
         loops.run_ready()
         return told
@@ -130,14 +130,14 @@ class Moments:
         if end - begin < 2:
             return
         part = entries[begin:end]
-        lanes: dict[str, list[Entry]] = {}
+        sources: dict[str, list[Entry]] = {}
         for entry in part:
-            lanes.setdefault(entry[3], []).append(entry)
-        # Places are drawn for lanes; within its places, each lane stays in order.
+            sources.setdefault(entry[3], []).append(entry)
+        # Places are drawn for sources; within its places, each source stays in order.
         for left in range(len(part) - 1, 0, -1):
             other = self._below(left + 1)
             part[left], part[other] = part[other], part[left]
-        follow = {lane: iter(those) for lane, those in lanes.items()}
+        follow = {source: iter(those) for source, those in sources.items()}
         entries[begin:end] = [next(follow[entry[3]]) for entry in part]
 
     def _rounds(self, told: list[str]) -> None:

@@ -241,7 +241,7 @@ def _ahead_unflushed() -> AbstractContextManager[None]:
     return replaced(SimStore, "persist", SimStore.show)
 
 
-def _marks_by_wall_clock() -> AbstractContextManager[None]:
+def _keys_by_wall_clock() -> AbstractContextManager[None]:
     """Each node forgets idempotency keys by a clock of its own."""
     numbers = itertools.count()
     ahead_us: WeakKeyDictionary[StateMachine, int] = WeakKeyDictionary()
@@ -309,7 +309,7 @@ _PLANTED = (
     Sabotage("apply_twice", "the applied index is stored apart from its effects", planted=_applied_apart),
     Sabotage("snapshot_forgets", "a snapshot leaves producers out", planted=_snapshot_without_producers),
     Sabotage("checksums_off", "stored rows are believed", planted=_checksums_off),
-    Sabotage("marks_by_wall_clock", "keys are forgotten by the node's clock", planted=_marks_by_wall_clock),
+    Sabotage("keys_by_wall_clock", "keys are forgotten by the node's clock", planted=_keys_by_wall_clock),
     Sabotage("repair_forgets_keys", "a mixed publish loses its new keys", planted=_repair_forgets_keys),
 )
 

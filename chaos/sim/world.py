@@ -16,7 +16,7 @@ BEGIN = 1000.0
 #: What a correct wall clock shows at time 0, in microseconds since the Unix epoch.
 EPOCH_US = 1_700_000_000_000_000
 
-#: Something scheduled: when, its number, what to do (None: not any more), and its lane (see ``World.at``).
+#: Something scheduled: when, its number, what to do (None: not any more), and its source (see ``World.at``).
 Entry = list[Any]
 
 
@@ -34,17 +34,17 @@ class World:
         """A generator of its own for one purpose, so that draws for one do not move those of another."""
         return random.Random(f"{self.seed}/{name}")
 
-    def at(self, when: float, action: Callable[[], object], lane: str = "") -> Entry:
+    def at(self, when: float, action: Callable[[], object], source: str = "") -> Entry:
         """Run ``action`` at ``when``; those of one moment in the order scheduled. See ``cancel``.
 
         Args:
-            lane: where the order of a moment is drawn, those of one lane keep theirs and
-                may pass those of others; what has none is passed by nothing.
+            source: where the order of a moment is drawn, the actions of one source keep their order and
+                may pass those of other sources. Nothing passes an action without a source.
         """
         self._sequence += 1
         # Up to the next tick: what is due at about the same time is one step of the simulation.
         when = ceil(when * TICKS) / TICKS if when > self.now else self.now
-        entry = [when, self._sequence, action, lane]
+        entry = [when, self._sequence, action, source]
         heapq.heappush(self._calendar, entry)
         return entry
 

@@ -146,7 +146,7 @@ def test_invalid_keyed_appends_are_refused() -> None:
 
 
 def full(limits: StateLimits) -> tuple[Replica, int]:
-    """As many marks as there may be, none of them over: ten."""
+    """As many entries as there may be, none of them over: ten."""
     replica, topic_id = with_topic(limits)
     replica.do(keyed(topic_id, (0, "abcdefghij")))
     return replica, topic_id
@@ -182,7 +182,7 @@ def test_an_operation_with_more_keys_than_the_limit_is_refused() -> None:
     replica.do(keyed(topic_id, (0, "abc")))
 
 
-def test_a_keyed_append_deletes_a_bounded_number_of_expired_marks() -> None:
+def test_a_keyed_append_deletes_a_bounded_number_of_expired_entries() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "abcdefghijklmnopqrstuvwxyz")))
     replica.time_us += TTL_US
@@ -194,7 +194,7 @@ def test_a_keyed_append_deletes_a_bounded_number_of_expired_marks() -> None:
     assert marks.count(replica.w) == cursors.marks_of(replica.w, topic_id) == 5
 
 
-def test_a_key_with_an_expired_but_undeleted_mark_is_new() -> None:
+def test_a_key_with_an_expired_but_undeleted_entry_is_new() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "abcdefghijklmnopqrst")))
     replica.time_us += TTL_US
@@ -221,7 +221,7 @@ def test_expiry_works_in_steps_and_reports_when_more_is_left() -> None:
     assert not list(replica.w.scan(Table.CURSORS))
 
 
-def test_marks_of_a_deleted_topic_expire() -> None:
+def test_idempotency_entries_of_a_deleted_topic_expire() -> None:
     replica, topic_id = with_topic()
     replica.do(keyed(topic_id, (0, "ab")))
     replica.do(delete("t"))

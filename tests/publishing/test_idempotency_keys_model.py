@@ -26,7 +26,7 @@ Age = tuple[int, int, str]
 
 @dataclass
 class Model:
-    """What is stored of marks, expired ones included, and where the logs end."""
+    """What is stored of idempotency entries, expired ones included, and where the logs end."""
 
     rows: dict[tuple[int, str], tuple[int, int, int]] = field(default_factory=dict)
     ends: dict[tuple[int, int], int] = field(default_factory=dict)
@@ -181,7 +181,7 @@ TestMarksAgainstADictionary.settings = settings(max_examples=80, stateful_step_c
 
 
 def test_operations_of_one_entry_see_each_others_keys() -> None:
-    """Operations of one entry see each other's marks, at one stamped time."""
+    """Operations of one entry see each other's idempotency keys, at one stamped time."""
     replica = Replica(LIMITS)
     topic = replica.topic("a", 1, idempotency_ttl_ms=1_000)
     ops = [keyed(topic, (0, keys)) for keys in ("ab", "bc", "c", "c")]

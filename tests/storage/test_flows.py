@@ -144,7 +144,7 @@ def test_empty_rows_are_deleted() -> None:
     assert (cursors.sweep_at(w), cursors.marks_of(w, 1)) == (b"", 0)
 
 
-def test_the_sweep_cursor_and_mark_counts_are_stored() -> None:
+def test_the_sweep_cursor_and_the_counts_of_idempotency_entries_are_stored() -> None:
     w = MemoryStore().writer()
     cursors.set_sweep(w, b"there")
     cursors.add_marks(w, 1, 2)
@@ -166,7 +166,7 @@ operations = st.lists(
 
 
 @given(operations)
-def test_marks_agree_with_a_dictionary_model(steps: list[tuple[str, int, int, int]]) -> None:
+def test_idempotency_entries_agree_with_a_dictionary_model(steps: list[tuple[str, int, int, int]]) -> None:
     w = MemoryStore().writer()
     model: dict[tuple[int, bytes], tuple[int, int]] = {}
     for now, (kind, key, topic, ttl) in enumerate(steps):

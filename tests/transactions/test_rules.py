@@ -1,4 +1,4 @@
-"""Transactions: what they are refused for, their bounds, their marks, and a crash at every write."""
+"""Transactions: what they are refused for, their bounds, their stored results, and a crash at every write."""
 
 from __future__ import annotations
 

@@ -275,7 +275,7 @@ class Transactions(RuleBasedStateMachine):
             assert row.retrying == len(waiting)
 
     @invariant()
-    def marks_are_counted_and_bounded(self) -> None:
+    def idempotency_entries_are_counted_and_bounded(self) -> None:
         w = self.replica.w
         assert cursors.marks_of(w, TRANSACTIONS) == marks.count(w) == w.count(Table.MARK_AGES)
         assert marks.count(w) <= LIMITS.max_marks_per_topic

@@ -165,7 +165,7 @@ class Wire:
         self.server_calls: dict[ServerEnd, None] = {}
         self._on_lost = on_lost
         self._last = [0.0, 0.0]
-        self._lanes = (f"{self.client} > {self.address}", f"{self.address} > {self.client}")
+        self._sources = (f"{self.client} > {self.address}", f"{self.address} > {self.client}")
         self._held: list[Callable[[], None]] = []
         self._silences = 0
 
@@ -185,7 +185,7 @@ class Wire:
         when = self.world.now + network.delay()
         when = max(when, self._last[direction])
         self._last[direction] = when
-        self.world.at(when, arrival, self._lanes[direction])
+        self.world.at(when, arrival, self._sources[direction])
 
     def _at_server(self, action: Callable[[], None]) -> None:
         if self.silent:

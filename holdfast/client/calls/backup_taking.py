@@ -39,7 +39,7 @@ _ASK_S = 2.0
 _TABLES_AFTER = 64 << 20
 _TABLES_SHARE = 4
 #: The broker compares the last entry of this many log files with its own log, to verify that the logs match.
-_MARKS = 16
+_COMPARED_FILES = 16
 
 #: A progress callback, which receives the number of bytes received so far.
 Report = Callable[[int], None]
@@ -120,9 +120,9 @@ class Taking:
 
     def _request(self, catalog: Catalog) -> cluster_pb2.BackupRequest:
         segments = self._segments(catalog)
-        marks = [
+        checksums = [
             cluster_pb2.LogMark(index=segment.last, crc32c=segment.crc32c)
-            for segment in segments[-_MARKS:]
+            for segment in segments[-_COMPARED_FILES:]
             if segment.crc32c
         ]
         after = max((segment.last for segment in segments), default=0)
@@ -135,14 +135,14 @@ class Taking:
         if lost:
             # The log is copied again from the first lost entry on, as far as the brokers still have it.
             after = min(after, min(lost) - 1)
-            marks = [mark for mark in marks if mark.index <= after]
+            checksums = [each for each in checksums if each.index <= after]
         ranges = ranges_from(sorted(catalog.objects))
         runs = [cluster_pb2.ObjectNumbers.Run(first=first, last=end - 1) for first, end in ranges]
         return cluster_pb2.BackupRequest(
             objects=cluster_pb2.ObjectNumbers(runs=runs),
             erasures_after=catalog.erasures_copied(),
             after_index=after,
-            copied=marks,
+            copied=checksums,
             tables=self._full or self._wants_tables(catalog, after),
         )
 

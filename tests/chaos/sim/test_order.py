@@ -28,15 +28,15 @@ def moment(seed: int, share: float = 1.0, end: float = TOLD) -> tuple[list[str],
     front = Front(sim)
     ran: list[str] = []
     notes: list[str] = []
-    for name, lane in (("a1", "a"), ("b1", "b"), ("a2", "a"), ("fault", ""), ("a3", "a"), ("b2", "b")):
-        sim.world.at(BEGIN + 1 / TICKS, partial(ran.append, name), lane)
+    for name, source in (("a1", "a"), ("b1", "b"), ("a2", "a"), ("fault", ""), ("a3", "a"), ("b2", "b")):
+        sim.world.at(BEGIN + 1 / TICKS, partial(ran.append, name), source)
     sim.run_moment = Moments(front, Order(share, 0.0, end), lambda _, what: notes.append(what)).run
     sim.run_for(2 / TICKS)
     front.close()
     return ran, notes
 
 
-def test_events_keep_their_order_within_a_lane_but_not_across_lanes() -> None:
+def test_events_keep_their_order_within_a_source_but_not_across_sources() -> None:
     orders = {tuple(moment(seed)[0]) for seed in SEEDS}
     for order in orders:
         assert sorted(order[:3]) == ["a1", "a2", "b1"], "the fault is passed by nothing"
@@ -55,8 +55,8 @@ def test_a_moment_is_drawn_for_itself_and_a_share_of_them_is() -> None:
 def test_orders_are_noted_as_their_end_comes_near() -> None:
     ran, (note,) = moment(3)
     assert moment(3, end=2 * TOLD) == (ran, [])
-    lanes = [{"fault": "other"}.get(name, name[0]) for name in ran]
-    assert [what for what in note.split(", ") if what in ("a", "b", "other")] == lanes
+    sources = [{"fault": "other"}.get(name, name[0]) for name in ran]
+    assert [what for what in note.split(", ") if what in ("a", "b", "other")] == sources
 
 
 def test_a_round_of_a_loop_leaves_what_follows_to_the_next() -> None:

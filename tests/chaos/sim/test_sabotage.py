@@ -48,13 +48,13 @@ WANTED: dict[str, set[str]] = {
     "offsets go back": {"offsets_go_back"},
     "records are skipped": {"skip_at_start"},
     "an acknowledgement is overlooked": {"late_committer"},
-    "idempotency keys are forgotten": {"marks_by_wall_clock", "repair_forgets_keys"},
+    "idempotency keys are forgotten": {"keys_by_wall_clock", "repair_forgets_keys"},
     "what a group knows is not in the log": {"acks_in_memory", "attempts_in_memory", "due_in_memory"},
     "what is one step is two": {"dead_apart", "once_after_delivery"},
     "nodes hold different rows of groups": {"snapshot_without_retries", "jitter_by_chance"},
     "records of one key, or of one partition, pass each other": {
-        "lane_opens_on_nack",
-        "lane_follows_floor",
+        "queue_opens_on_nack",
+        "queue_follows_floor",
         "behind_a_nack",
         "behind_a_silence",
         "key_moves_early",
@@ -80,7 +80,7 @@ WANTED: dict[str, set[str]] = {
     "delivery stands still in silence": {"silent_pause"},
     "what runs handlers": {
         "run_goes_on",
-        "lane_freed_early",
+        "queue_freed_early",
         "stop_charges",
         "let_go_early",
         "open_unhooked",
@@ -153,7 +153,7 @@ def test_plans_are_kept_for_every_planted_bug() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.release(but=["hold_until_durable", "dedup_off", "acks_in_memory", "lane_opens_on_nack"])
+@pytest.mark.release(but=["hold_until_durable", "dedup_off", "acks_in_memory", "queue_opens_on_nack"])
 @pytest.mark.parametrize("name", SABOTAGES)
 def test_a_planted_bug_is_found_and_nothing_else(name: str) -> None:
     plan = next((plan for plan in FOUND[name] if run(plan, SABOTAGES[name]).violations), None)

@@ -741,7 +741,7 @@ class GroupModel(RuleBasedStateMachine):
                 if offset not in flow.window:
                     assert self._places(flow, offset) == 1, (offset, flow)
             if isinstance(flow, KeyedFlow):
-                self._check_lanes(flow)
+                self._check_key_queues(flow)
 
     def _places(self, flow: Flow, offset: int) -> int:
         held = flow.leases.at(offset) is not None
@@ -771,7 +771,7 @@ class GroupModel(RuleBasedStateMachine):
             return held + queued + fresh + (returned and not keyed and not held)
         return held + queued + (offset in flow.returned)
 
-    def _check_lanes(self, flow: KeyedFlow) -> None:
+    def _check_key_queues(self, flow: KeyedFlow) -> None:
         queue_ids = [it.queue_id for it in flow.leases if it.queue_id]
         assert len(queue_ids) == len(set(queue_ids)), "key-overlap"
         ready = list(flow.key_queues.ready)

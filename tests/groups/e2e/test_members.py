@@ -59,10 +59,10 @@ async def test_every_record_is_handled_once_and_settled(tmp_path: Path, ordering
             await member.settled()
         assert Counter(record.value for record in seen) == Counter(b"%d" % i for i in range(500))
         if ordering != "none":
-            lanes: dict[object, list[int]] = defaultdict(list)
+            queues: dict[object, list[int]] = defaultdict(list)
             for record in seen:
-                lanes[record.partition if ordering == "partition" else record.key].append(record.offset)
-            assert all(offsets == sorted(offsets) for offsets in lanes.values())
+                queues[record.partition if ordering == "partition" else record.key].append(record.offset)
+            assert all(offsets == sorted(offsets) for offsets in queues.values())
         group = await bus.group("billing")
         assert sum(part.floor for part in group.partitions) == 500
         async with asyncio.timeout(PATIENCE):
