@@ -8,6 +8,13 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class NackKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    NACK_KIND_RETRY: _ClassVar[NackKind]
+    NACK_KIND_PARK: _ClassVar[NackKind]
+    NACK_KIND_REJECT: _ClassVar[NackKind]
+    NACK_KIND_RELEASE: _ClassVar[NackKind]
+
 class TimeBasis(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     TIME_BASIS_RECORD: _ClassVar[TimeBasis]
@@ -32,13 +39,6 @@ class Ordering(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ORDERING_KEY: _ClassVar[Ordering]
     ORDERING_NONE: _ClassVar[Ordering]
 
-class NackKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
-    __slots__ = ()
-    NACK_KIND_RETRY: _ClassVar[NackKind]
-    NACK_KIND_PARK: _ClassVar[NackKind]
-    NACK_KIND_REJECT: _ClassVar[NackKind]
-    NACK_KIND_RELEASE: _ClassVar[NackKind]
-
 class PauseReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     PAUSE_REASON_UNSPECIFIED: _ClassVar[PauseReason]
@@ -47,6 +47,10 @@ class PauseReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     PAUSE_REASON_PARKED: _ClassVar[PauseReason]
     PAUSE_REASON_STORAGE: _ClassVar[PauseReason]
     PAUSE_REASON_BY_CLIENT: _ClassVar[PauseReason]
+NACK_KIND_RETRY: NackKind
+NACK_KIND_PARK: NackKind
+NACK_KIND_REJECT: NackKind
+NACK_KIND_RELEASE: NackKind
 TIME_BASIS_RECORD: TimeBasis
 TIME_BASIS_APPEND: TimeBasis
 FORMAT_RECORDS: Format
@@ -59,10 +63,6 @@ ORDERING_UNSPECIFIED: Ordering
 ORDERING_PARTITION: Ordering
 ORDERING_KEY: Ordering
 ORDERING_NONE: Ordering
-NACK_KIND_RETRY: NackKind
-NACK_KIND_PARK: NackKind
-NACK_KIND_REJECT: NackKind
-NACK_KIND_RELEASE: NackKind
 PAUSE_REASON_UNSPECIFIED: PauseReason
 PAUSE_REASON_MAX_UNACKED: PauseReason
 PAUSE_REASON_RETRIES_FULL: PauseReason
@@ -106,32 +106,6 @@ class PublishRequest(_message.Message):
     schema_revision: int
     def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., batches: _Optional[_Iterable[_Union[PartitionBatch, _Mapping]]] = ..., producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ..., partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., request_id: _Optional[int] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., takes_refusals: bool = ..., traces: _Optional[_Iterable[_Union[RecordTrace, _Mapping]]] = ..., resumes: bool = ..., reserve_bytes: _Optional[int] = ..., takes_invalid_records: bool = ..., schema_revision: _Optional[int] = ...) -> None: ...
 
-class RecordTrace(_message.Message):
-    __slots__ = ("traceparent", "tracestate", "partition", "index", "count")
-    TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
-    TRACESTATE_FIELD_NUMBER: _ClassVar[int]
-    PARTITION_FIELD_NUMBER: _ClassVar[int]
-    INDEX_FIELD_NUMBER: _ClassVar[int]
-    COUNT_FIELD_NUMBER: _ClassVar[int]
-    traceparent: str
-    tracestate: str
-    partition: int
-    index: int
-    count: int
-    def __init__(self, traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., partition: _Optional[int] = ..., index: _Optional[int] = ..., count: _Optional[int] = ...) -> None: ...
-
-class PartitionBatch(_message.Message):
-    __slots__ = ("partition", "base_sequence", "batch", "idempotency_keys")
-    PARTITION_FIELD_NUMBER: _ClassVar[int]
-    BASE_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
-    BATCH_FIELD_NUMBER: _ClassVar[int]
-    IDEMPOTENCY_KEYS_FIELD_NUMBER: _ClassVar[int]
-    partition: int
-    base_sequence: int
-    batch: bytes
-    idempotency_keys: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., batch: _Optional[bytes] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
-
 class PublishResponse(_message.Message):
     __slots__ = ("acks", "positions", "pause_ms")
     ACKS_FIELD_NUMBER: _ClassVar[int]
@@ -141,20 +115,6 @@ class PublishResponse(_message.Message):
     positions: _containers.RepeatedCompositeFieldContainer[RecordPosition]
     pause_ms: int
     def __init__(self, acks: _Optional[_Iterable[_Union[PartitionAck, _Mapping]]] = ..., positions: _Optional[_Iterable[_Union[RecordPosition, _Mapping]]] = ..., pause_ms: _Optional[int] = ...) -> None: ...
-
-class PartitionAck(_message.Message):
-    __slots__ = ("partition", "base_offset", "count", "append_time_us", "duplicate")
-    PARTITION_FIELD_NUMBER: _ClassVar[int]
-    BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
-    COUNT_FIELD_NUMBER: _ClassVar[int]
-    APPEND_TIME_US_FIELD_NUMBER: _ClassVar[int]
-    DUPLICATE_FIELD_NUMBER: _ClassVar[int]
-    partition: int
-    base_offset: int
-    count: int
-    append_time_us: int
-    duplicate: bool
-    def __init__(self, partition: _Optional[int] = ..., base_offset: _Optional[int] = ..., count: _Optional[int] = ..., append_time_us: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
 
 class RecordPosition(_message.Message):
     __slots__ = ("partition", "offset", "duplicate")
@@ -166,88 +126,89 @@ class RecordPosition(_message.Message):
     duplicate: bool
     def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
 
-class PublishStreamResponse(_message.Message):
-    __slots__ = ("results", "reserve_first", "reserved_request_id")
-    RESULTS_FIELD_NUMBER: _ClassVar[int]
-    RESERVE_FIRST_FIELD_NUMBER: _ClassVar[int]
-    RESERVED_REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    results: _containers.RepeatedCompositeFieldContainer[PublishResult]
-    reserve_first: bool
-    reserved_request_id: int
-    def __init__(self, results: _Optional[_Iterable[_Union[PublishResult, _Mapping]]] = ..., reserve_first: bool = ..., reserved_request_id: _Optional[int] = ...) -> None: ...
-
-class PublishResult(_message.Message):
-    __slots__ = ("request_id", "response", "error", "may_resume", "invalid_records")
+class ReceiveRequest(_message.Message):
+    __slots__ = ("group", "max_records", "wait_ms", "definition", "request_id", "settle", "takes_replays")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    MAX_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    DEFINITION_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    SETTLE_FIELD_NUMBER: _ClassVar[int]
+    TAKES_REPLAYS_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    max_records: int
+    wait_ms: int
+    definition: GroupDefinition
+    request_id: str
+    settle: SettleRequest
+    takes_replays: bool
+    def __init__(self, group: _Optional[str] = ..., max_records: _Optional[int] = ..., wait_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., request_id: _Optional[str] = ..., settle: _Optional[_Union[SettleRequest, _Mapping]] = ..., takes_replays: bool = ...) -> None: ...
+
+class ReceiveResponse(_message.Message):
+    __slots__ = ("records", "ack_timeout_ms", "notice", "settled", "replay")
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    ACK_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    NOTICE_FIELD_NUMBER: _ClassVar[int]
+    SETTLED_FIELD_NUMBER: _ClassVar[int]
+    REPLAY_FIELD_NUMBER: _ClassVar[int]
+    records: _containers.RepeatedCompositeFieldContainer[ReceivedRecord]
+    ack_timeout_ms: int
+    notice: Notice
+    settled: SettleResponse
+    replay: str
+    def __init__(self, records: _Optional[_Iterable[_Union[ReceivedRecord, _Mapping]]] = ..., ack_timeout_ms: _Optional[int] = ..., notice: _Optional[_Union[Notice, _Mapping]] = ..., settled: _Optional[_Union[SettleResponse, _Mapping]] = ..., replay: _Optional[str] = ...) -> None: ...
+
+class ReceivedRecord(_message.Message):
+    __slots__ = ("record", "token")
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    record: _records_pb2.Record
+    token: str
+    def __init__(self, record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., token: _Optional[str] = ...) -> None: ...
+
+class SettleRequest(_message.Message):
+    __slots__ = ("acks", "nacks", "extensions")
+    ACKS_FIELD_NUMBER: _ClassVar[int]
+    NACKS_FIELD_NUMBER: _ClassVar[int]
+    EXTENSIONS_FIELD_NUMBER: _ClassVar[int]
+    acks: _containers.RepeatedScalarFieldContainer[str]
+    nacks: _containers.RepeatedCompositeFieldContainer[FailedRecord]
+    extensions: _containers.RepeatedCompositeFieldContainer[ExtendedRecord]
+    def __init__(self, acks: _Optional[_Iterable[str]] = ..., nacks: _Optional[_Iterable[_Union[FailedRecord, _Mapping]]] = ..., extensions: _Optional[_Iterable[_Union[ExtendedRecord, _Mapping]]] = ...) -> None: ...
+
+class FailedRecord(_message.Message):
+    __slots__ = ("token", "kind", "delay_ms", "error")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
-    MAY_RESUME_FIELD_NUMBER: _ClassVar[int]
-    INVALID_RECORDS_FIELD_NUMBER: _ClassVar[int]
-    request_id: int
-    response: PublishResponse
-    error: _errors_pb2.Error
-    may_resume: bool
-    invalid_records: _containers.RepeatedCompositeFieldContainer[InvalidRecord]
-    def __init__(self, request_id: _Optional[int] = ..., response: _Optional[_Union[PublishResponse, _Mapping]] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., may_resume: bool = ..., invalid_records: _Optional[_Iterable[_Union[InvalidRecord, _Mapping]]] = ...) -> None: ...
+    token: str
+    kind: NackKind
+    delay_ms: int
+    error: str
+    def __init__(self, token: _Optional[str] = ..., kind: _Optional[_Union[NackKind, str]] = ..., delay_ms: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
 
-class InvalidRecord(_message.Message):
-    __slots__ = ("partition", "index", "error")
-    PARTITION_FIELD_NUMBER: _ClassVar[int]
-    INDEX_FIELD_NUMBER: _ClassVar[int]
+class ExtendedRecord(_message.Message):
+    __slots__ = ("token", "by_ms")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    BY_MS_FIELD_NUMBER: _ClassVar[int]
+    token: str
+    by_ms: int
+    def __init__(self, token: _Optional[str] = ..., by_ms: _Optional[int] = ...) -> None: ...
+
+class SettleResponse(_message.Message):
+    __slots__ = ("refused",)
+    REFUSED_FIELD_NUMBER: _ClassVar[int]
+    refused: _containers.RepeatedCompositeFieldContainer[RefusedToken]
+    def __init__(self, refused: _Optional[_Iterable[_Union[RefusedToken, _Mapping]]] = ...) -> None: ...
+
+class RefusedToken(_message.Message):
+    __slots__ = ("token", "error")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
-    partition: int
-    index: int
+    token: str
     error: _errors_pb2.Error
-    def __init__(self, partition: _Optional[int] = ..., index: _Optional[int] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
-
-class Position(_message.Message):
-    __slots__ = ("offset", "time_us", "earliest", "latest", "offsets", "cut", "append_time_us")
-    OFFSET_FIELD_NUMBER: _ClassVar[int]
-    TIME_US_FIELD_NUMBER: _ClassVar[int]
-    EARLIEST_FIELD_NUMBER: _ClassVar[int]
-    LATEST_FIELD_NUMBER: _ClassVar[int]
-    OFFSETS_FIELD_NUMBER: _ClassVar[int]
-    CUT_FIELD_NUMBER: _ClassVar[int]
-    APPEND_TIME_US_FIELD_NUMBER: _ClassVar[int]
-    offset: int
-    time_us: int
-    earliest: bool
-    latest: bool
-    offsets: PartitionOffsets
-    cut: Cut
-    append_time_us: int
-    def __init__(self, offset: _Optional[int] = ..., time_us: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., offsets: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., cut: _Optional[_Union[Cut, _Mapping]] = ..., append_time_us: _Optional[int] = ...) -> None: ...
-
-class Cut(_message.Message):
-    __slots__ = ("history", "index")
-    HISTORY_FIELD_NUMBER: _ClassVar[int]
-    INDEX_FIELD_NUMBER: _ClassVar[int]
-    history: bytes
-    index: int
-    def __init__(self, history: _Optional[bytes] = ..., index: _Optional[int] = ...) -> None: ...
-
-class GetCutRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
-
-class GetCutResponse(_message.Message):
-    __slots__ = ("cut",)
-    CUT_FIELD_NUMBER: _ClassVar[int]
-    cut: Cut
-    def __init__(self, cut: _Optional[_Union[Cut, _Mapping]] = ...) -> None: ...
-
-class PartitionOffsets(_message.Message):
-    __slots__ = ("offsets",)
-    class OffsetsEntry(_message.Message):
-        __slots__ = ("key", "value")
-        KEY_FIELD_NUMBER: _ClassVar[int]
-        VALUE_FIELD_NUMBER: _ClassVar[int]
-        key: int
-        value: int
-        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
-    OFFSETS_FIELD_NUMBER: _ClassVar[int]
-    offsets: _containers.ScalarMap[int, int]
-    def __init__(self, offsets: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    def __init__(self, token: _Optional[str] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class ReplayRequest(_message.Message):
     __slots__ = ("topic", "partitions", "start", "end", "time_basis", "follow", "linearizable", "format", "max_message_bytes", "resume", "heartbeat_ms", "skips_blanks", "joins", "skips_removed", "history", "reached", "log_version")
@@ -287,6 +248,235 @@ class ReplayRequest(_message.Message):
     log_version: bytes
     def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., follow: bool = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., skips_blanks: bool = ..., joins: bool = ..., skips_removed: bool = ..., history: _Optional[bytes] = ..., reached: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., log_version: _Optional[bytes] = ...) -> None: ...
 
+class ReplayResponse(_message.Message):
+    __slots__ = ("batches", "records", "progress", "caught_up", "unconfirmed", "missed", "order", "log_version")
+    BATCHES_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
+    UNCONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    MISSED_FIELD_NUMBER: _ClassVar[int]
+    ORDER_FIELD_NUMBER: _ClassVar[int]
+    LOG_VERSION_FIELD_NUMBER: _ClassVar[int]
+    batches: _containers.RepeatedCompositeFieldContainer[_records_pb2.StoredBatch]
+    records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
+    progress: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
+    caught_up: bool
+    unconfirmed: bool
+    missed: int
+    order: _containers.RepeatedScalarFieldContainer[int]
+    log_version: bytes
+    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., caught_up: bool = ..., unconfirmed: bool = ..., missed: _Optional[int] = ..., order: _Optional[_Iterable[int]] = ..., log_version: _Optional[bytes] = ...) -> None: ...
+
+class Position(_message.Message):
+    __slots__ = ("offset", "time_us", "earliest", "latest", "offsets", "cut", "append_time_us")
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
+    EARLIEST_FIELD_NUMBER: _ClassVar[int]
+    LATEST_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    CUT_FIELD_NUMBER: _ClassVar[int]
+    APPEND_TIME_US_FIELD_NUMBER: _ClassVar[int]
+    offset: int
+    time_us: int
+    earliest: bool
+    latest: bool
+    offsets: PartitionOffsets
+    cut: Cut
+    append_time_us: int
+    def __init__(self, offset: _Optional[int] = ..., time_us: _Optional[int] = ..., earliest: bool = ..., latest: bool = ..., offsets: _Optional[_Union[PartitionOffsets, _Mapping]] = ..., cut: _Optional[_Union[Cut, _Mapping]] = ..., append_time_us: _Optional[int] = ...) -> None: ...
+
+class PartitionOffsets(_message.Message):
+    __slots__ = ("offsets",)
+    class OffsetsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    offsets: _containers.ScalarMap[int, int]
+    def __init__(self, offsets: _Optional[_Mapping[int, int]] = ...) -> None: ...
+
+class PartitionProgress(_message.Message):
+    __slots__ = ("partition", "next_offset", "log_end_offset", "topic", "topic_id")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    LOG_END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    next_offset: int
+    log_end_offset: int
+    topic: str
+    topic_id: int
+    def __init__(self, partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., log_end_offset: _Optional[int] = ..., topic: _Optional[str] = ..., topic_id: _Optional[int] = ...) -> None: ...
+
+class GroupDefinition(_message.Message):
+    __slots__ = ("topics", "patterns", "semantics", "ordering", "retry", "ack_timeout_ms", "dead_letter_topic", "start", "max_unacked", "max_retrying", "max_lease_ms", "fair_by", "tenant_rate", "tenant_rate_seconds", "tenant_concurrency", "where", "exclude", "dead_letter_filter_errors", "rate_limit", "rate_limit_seconds")
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    PATTERNS_FIELD_NUMBER: _ClassVar[int]
+    SEMANTICS_FIELD_NUMBER: _ClassVar[int]
+    ORDERING_FIELD_NUMBER: _ClassVar[int]
+    RETRY_FIELD_NUMBER: _ClassVar[int]
+    ACK_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTER_TOPIC_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    MAX_UNACKED_FIELD_NUMBER: _ClassVar[int]
+    MAX_RETRYING_FIELD_NUMBER: _ClassVar[int]
+    MAX_LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    FAIR_BY_FIELD_NUMBER: _ClassVar[int]
+    TENANT_RATE_FIELD_NUMBER: _ClassVar[int]
+    TENANT_RATE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    TENANT_CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
+    WHERE_FIELD_NUMBER: _ClassVar[int]
+    EXCLUDE_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTER_FILTER_ERRORS_FIELD_NUMBER: _ClassVar[int]
+    RATE_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    RATE_LIMIT_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    patterns: _containers.RepeatedScalarFieldContainer[str]
+    semantics: Semantics
+    ordering: Ordering
+    retry: RetryPolicy
+    ack_timeout_ms: int
+    dead_letter_topic: str
+    start: Position
+    max_unacked: int
+    max_retrying: int
+    max_lease_ms: int
+    fair_by: str
+    tenant_rate: int
+    tenant_rate_seconds: int
+    tenant_concurrency: int
+    where: str
+    exclude: TopicPatterns
+    dead_letter_filter_errors: bool
+    rate_limit: int
+    rate_limit_seconds: int
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., semantics: _Optional[_Union[Semantics, str]] = ..., ordering: _Optional[_Union[Ordering, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., ack_timeout_ms: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., max_unacked: _Optional[int] = ..., max_retrying: _Optional[int] = ..., max_lease_ms: _Optional[int] = ..., fair_by: _Optional[str] = ..., tenant_rate: _Optional[int] = ..., tenant_rate_seconds: _Optional[int] = ..., tenant_concurrency: _Optional[int] = ..., where: _Optional[str] = ..., exclude: _Optional[_Union[TopicPatterns, _Mapping]] = ..., dead_letter_filter_errors: bool = ..., rate_limit: _Optional[int] = ..., rate_limit_seconds: _Optional[int] = ...) -> None: ...
+
+class TopicPatterns(_message.Message):
+    __slots__ = ("patterns",)
+    PATTERNS_FIELD_NUMBER: _ClassVar[int]
+    patterns: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, patterns: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class RetryPolicy(_message.Message):
+    __slots__ = ("max_attempts", "initial_ms", "max_ms", "multiplier_milli", "jitter_permille")
+    MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    INITIAL_MS_FIELD_NUMBER: _ClassVar[int]
+    MAX_MS_FIELD_NUMBER: _ClassVar[int]
+    MULTIPLIER_MILLI_FIELD_NUMBER: _ClassVar[int]
+    JITTER_PERMILLE_FIELD_NUMBER: _ClassVar[int]
+    max_attempts: int
+    initial_ms: int
+    max_ms: int
+    multiplier_milli: int
+    jitter_permille: int
+    def __init__(self, max_attempts: _Optional[int] = ..., initial_ms: _Optional[int] = ..., max_ms: _Optional[int] = ..., multiplier_milli: _Optional[int] = ..., jitter_permille: _Optional[int] = ...) -> None: ...
+
+class Notice(_message.Message):
+    __slots__ = ("reason", "text")
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    reason: str
+    text: str
+    def __init__(self, reason: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
+
+class RecordTrace(_message.Message):
+    __slots__ = ("traceparent", "tracestate", "partition", "index", "count")
+    TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
+    TRACESTATE_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    traceparent: str
+    tracestate: str
+    partition: int
+    index: int
+    count: int
+    def __init__(self, traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., partition: _Optional[int] = ..., index: _Optional[int] = ..., count: _Optional[int] = ...) -> None: ...
+
+class PartitionBatch(_message.Message):
+    __slots__ = ("partition", "base_sequence", "batch", "idempotency_keys")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    BASE_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    BATCH_FIELD_NUMBER: _ClassVar[int]
+    IDEMPOTENCY_KEYS_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    base_sequence: int
+    batch: bytes
+    idempotency_keys: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, partition: _Optional[int] = ..., base_sequence: _Optional[int] = ..., batch: _Optional[bytes] = ..., idempotency_keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class PartitionAck(_message.Message):
+    __slots__ = ("partition", "base_offset", "count", "append_time_us", "duplicate")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    APPEND_TIME_US_FIELD_NUMBER: _ClassVar[int]
+    DUPLICATE_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    base_offset: int
+    count: int
+    append_time_us: int
+    duplicate: bool
+    def __init__(self, partition: _Optional[int] = ..., base_offset: _Optional[int] = ..., count: _Optional[int] = ..., append_time_us: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
+
+class PublishStreamResponse(_message.Message):
+    __slots__ = ("results", "reserve_first", "reserved_request_id")
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    RESERVE_FIRST_FIELD_NUMBER: _ClassVar[int]
+    RESERVED_REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    results: _containers.RepeatedCompositeFieldContainer[PublishResult]
+    reserve_first: bool
+    reserved_request_id: int
+    def __init__(self, results: _Optional[_Iterable[_Union[PublishResult, _Mapping]]] = ..., reserve_first: bool = ..., reserved_request_id: _Optional[int] = ...) -> None: ...
+
+class PublishResult(_message.Message):
+    __slots__ = ("request_id", "response", "error", "may_resume", "invalid_records")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    MAY_RESUME_FIELD_NUMBER: _ClassVar[int]
+    INVALID_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    request_id: int
+    response: PublishResponse
+    error: _errors_pb2.Error
+    may_resume: bool
+    invalid_records: _containers.RepeatedCompositeFieldContainer[InvalidRecord]
+    def __init__(self, request_id: _Optional[int] = ..., response: _Optional[_Union[PublishResponse, _Mapping]] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., may_resume: bool = ..., invalid_records: _Optional[_Iterable[_Union[InvalidRecord, _Mapping]]] = ...) -> None: ...
+
+class InvalidRecord(_message.Message):
+    __slots__ = ("partition", "index", "error")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    index: int
+    error: _errors_pb2.Error
+    def __init__(self, partition: _Optional[int] = ..., index: _Optional[int] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
+
+class Cut(_message.Message):
+    __slots__ = ("history", "index")
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    history: bytes
+    index: int
+    def __init__(self, history: _Optional[bytes] = ..., index: _Optional[int] = ...) -> None: ...
+
+class GetCutRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class GetCutResponse(_message.Message):
+    __slots__ = ("cut",)
+    CUT_FIELD_NUMBER: _ClassVar[int]
+    cut: Cut
+    def __init__(self, cut: _Optional[_Union[Cut, _Mapping]] = ...) -> None: ...
+
 class ReplayMergedRequest(_message.Message):
     __slots__ = ("topics", "start", "end", "time_basis", "linearizable", "format", "max_message_bytes", "resume", "follow", "extend", "history", "joins", "skips_removed", "log_version")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
@@ -318,40 +508,6 @@ class ReplayMergedRequest(_message.Message):
     skips_removed: bool
     log_version: bytes
     def __init__(self, topics: _Optional[_Iterable[str]] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., end: _Optional[_Union[Position, _Mapping]] = ..., time_basis: _Optional[_Union[TimeBasis, str]] = ..., linearizable: bool = ..., format: _Optional[_Union[Format, str]] = ..., max_message_bytes: _Optional[int] = ..., resume: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., follow: bool = ..., extend: bool = ..., history: _Optional[bytes] = ..., joins: bool = ..., skips_removed: bool = ..., log_version: _Optional[bytes] = ...) -> None: ...
-
-class ReplayResponse(_message.Message):
-    __slots__ = ("batches", "records", "progress", "caught_up", "unconfirmed", "missed", "order", "log_version")
-    BATCHES_FIELD_NUMBER: _ClassVar[int]
-    RECORDS_FIELD_NUMBER: _ClassVar[int]
-    PROGRESS_FIELD_NUMBER: _ClassVar[int]
-    CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
-    UNCONFIRMED_FIELD_NUMBER: _ClassVar[int]
-    MISSED_FIELD_NUMBER: _ClassVar[int]
-    ORDER_FIELD_NUMBER: _ClassVar[int]
-    LOG_VERSION_FIELD_NUMBER: _ClassVar[int]
-    batches: _containers.RepeatedCompositeFieldContainer[_records_pb2.StoredBatch]
-    records: _containers.RepeatedCompositeFieldContainer[_records_pb2.Record]
-    progress: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
-    caught_up: bool
-    unconfirmed: bool
-    missed: int
-    order: _containers.RepeatedScalarFieldContainer[int]
-    log_version: bytes
-    def __init__(self, batches: _Optional[_Iterable[_Union[_records_pb2.StoredBatch, _Mapping]]] = ..., records: _Optional[_Iterable[_Union[_records_pb2.Record, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., caught_up: bool = ..., unconfirmed: bool = ..., missed: _Optional[int] = ..., order: _Optional[_Iterable[int]] = ..., log_version: _Optional[bytes] = ...) -> None: ...
-
-class PartitionProgress(_message.Message):
-    __slots__ = ("partition", "next_offset", "log_end_offset", "topic", "topic_id")
-    PARTITION_FIELD_NUMBER: _ClassVar[int]
-    NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
-    LOG_END_OFFSET_FIELD_NUMBER: _ClassVar[int]
-    TOPIC_FIELD_NUMBER: _ClassVar[int]
-    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
-    partition: int
-    next_offset: int
-    log_end_offset: int
-    topic: str
-    topic_id: int
-    def __init__(self, partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., log_end_offset: _Optional[int] = ..., topic: _Optional[str] = ..., topic_id: _Optional[int] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
     __slots__ = ("start", "credit", "ack", "settle", "heartbeat", "pause", "leave", "let_go")
@@ -454,70 +610,6 @@ class Holding(_message.Message):
     base: int
     runs: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ...) -> None: ...
-
-class GroupDefinition(_message.Message):
-    __slots__ = ("topics", "patterns", "semantics", "ordering", "retry", "ack_timeout_ms", "dead_letter_topic", "start", "max_unacked", "max_retrying", "max_lease_ms", "fair_by", "tenant_rate", "tenant_rate_seconds", "tenant_concurrency", "where", "exclude", "dead_letter_filter_errors", "rate_limit", "rate_limit_seconds")
-    TOPICS_FIELD_NUMBER: _ClassVar[int]
-    PATTERNS_FIELD_NUMBER: _ClassVar[int]
-    SEMANTICS_FIELD_NUMBER: _ClassVar[int]
-    ORDERING_FIELD_NUMBER: _ClassVar[int]
-    RETRY_FIELD_NUMBER: _ClassVar[int]
-    ACK_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
-    DEAD_LETTER_TOPIC_FIELD_NUMBER: _ClassVar[int]
-    START_FIELD_NUMBER: _ClassVar[int]
-    MAX_UNACKED_FIELD_NUMBER: _ClassVar[int]
-    MAX_RETRYING_FIELD_NUMBER: _ClassVar[int]
-    MAX_LEASE_MS_FIELD_NUMBER: _ClassVar[int]
-    FAIR_BY_FIELD_NUMBER: _ClassVar[int]
-    TENANT_RATE_FIELD_NUMBER: _ClassVar[int]
-    TENANT_RATE_SECONDS_FIELD_NUMBER: _ClassVar[int]
-    TENANT_CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
-    WHERE_FIELD_NUMBER: _ClassVar[int]
-    EXCLUDE_FIELD_NUMBER: _ClassVar[int]
-    DEAD_LETTER_FILTER_ERRORS_FIELD_NUMBER: _ClassVar[int]
-    RATE_LIMIT_FIELD_NUMBER: _ClassVar[int]
-    RATE_LIMIT_SECONDS_FIELD_NUMBER: _ClassVar[int]
-    topics: _containers.RepeatedScalarFieldContainer[str]
-    patterns: _containers.RepeatedScalarFieldContainer[str]
-    semantics: Semantics
-    ordering: Ordering
-    retry: RetryPolicy
-    ack_timeout_ms: int
-    dead_letter_topic: str
-    start: Position
-    max_unacked: int
-    max_retrying: int
-    max_lease_ms: int
-    fair_by: str
-    tenant_rate: int
-    tenant_rate_seconds: int
-    tenant_concurrency: int
-    where: str
-    exclude: TopicPatterns
-    dead_letter_filter_errors: bool
-    rate_limit: int
-    rate_limit_seconds: int
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., semantics: _Optional[_Union[Semantics, str]] = ..., ordering: _Optional[_Union[Ordering, str]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., ack_timeout_ms: _Optional[int] = ..., dead_letter_topic: _Optional[str] = ..., start: _Optional[_Union[Position, _Mapping]] = ..., max_unacked: _Optional[int] = ..., max_retrying: _Optional[int] = ..., max_lease_ms: _Optional[int] = ..., fair_by: _Optional[str] = ..., tenant_rate: _Optional[int] = ..., tenant_rate_seconds: _Optional[int] = ..., tenant_concurrency: _Optional[int] = ..., where: _Optional[str] = ..., exclude: _Optional[_Union[TopicPatterns, _Mapping]] = ..., dead_letter_filter_errors: bool = ..., rate_limit: _Optional[int] = ..., rate_limit_seconds: _Optional[int] = ...) -> None: ...
-
-class TopicPatterns(_message.Message):
-    __slots__ = ("patterns",)
-    PATTERNS_FIELD_NUMBER: _ClassVar[int]
-    patterns: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, patterns: _Optional[_Iterable[str]] = ...) -> None: ...
-
-class RetryPolicy(_message.Message):
-    __slots__ = ("max_attempts", "initial_ms", "max_ms", "multiplier_milli", "jitter_permille")
-    MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
-    INITIAL_MS_FIELD_NUMBER: _ClassVar[int]
-    MAX_MS_FIELD_NUMBER: _ClassVar[int]
-    MULTIPLIER_MILLI_FIELD_NUMBER: _ClassVar[int]
-    JITTER_PERMILLE_FIELD_NUMBER: _ClassVar[int]
-    max_attempts: int
-    initial_ms: int
-    max_ms: int
-    multiplier_milli: int
-    jitter_permille: int
-    def __init__(self, max_attempts: _Optional[int] = ..., initial_ms: _Optional[int] = ..., max_ms: _Optional[int] = ..., multiplier_milli: _Optional[int] = ..., jitter_permille: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
     __slots__ = ()
@@ -646,14 +738,6 @@ class SubscribeResponse(_message.Message):
     notice: Notice
     replay: ReplayOffer
     def __init__(self, assignment: _Optional[_Union[Assignment, _Mapping]] = ..., delivery: _Optional[_Union[Delivery, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., ack_refused: _Optional[_Union[AckRefused, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., paused: _Optional[_Union[Paused, _Mapping]] = ..., revoking: _Optional[_Union[Revoking, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., notice: _Optional[_Union[Notice, _Mapping]] = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ...) -> None: ...
-
-class Notice(_message.Message):
-    __slots__ = ("reason", "text")
-    REASON_FIELD_NUMBER: _ClassVar[int]
-    TEXT_FIELD_NUMBER: _ClassVar[int]
-    reason: str
-    text: str
-    def __init__(self, reason: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
     __slots__ = ("protocol", "member_id", "session", "definition", "heartbeat_ms", "kept", "note", "selects_copies", "group_created_at_us", "before_workers", "rival")
@@ -844,90 +928,6 @@ class AckRefused(_message.Message):
     range: AckRange
     error: _errors_pb2.Error
     def __init__(self, range: _Optional[_Union[AckRange, _Mapping]] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
-
-class ReceiveRequest(_message.Message):
-    __slots__ = ("group", "max_records", "wait_ms", "definition", "request_id", "settle", "takes_replays")
-    GROUP_FIELD_NUMBER: _ClassVar[int]
-    MAX_RECORDS_FIELD_NUMBER: _ClassVar[int]
-    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
-    DEFINITION_FIELD_NUMBER: _ClassVar[int]
-    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    SETTLE_FIELD_NUMBER: _ClassVar[int]
-    TAKES_REPLAYS_FIELD_NUMBER: _ClassVar[int]
-    group: str
-    max_records: int
-    wait_ms: int
-    definition: GroupDefinition
-    request_id: str
-    settle: SettleRequest
-    takes_replays: bool
-    def __init__(self, group: _Optional[str] = ..., max_records: _Optional[int] = ..., wait_ms: _Optional[int] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., request_id: _Optional[str] = ..., settle: _Optional[_Union[SettleRequest, _Mapping]] = ..., takes_replays: bool = ...) -> None: ...
-
-class ReceiveResponse(_message.Message):
-    __slots__ = ("records", "ack_timeout_ms", "notice", "settled", "replay")
-    RECORDS_FIELD_NUMBER: _ClassVar[int]
-    ACK_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
-    NOTICE_FIELD_NUMBER: _ClassVar[int]
-    SETTLED_FIELD_NUMBER: _ClassVar[int]
-    REPLAY_FIELD_NUMBER: _ClassVar[int]
-    records: _containers.RepeatedCompositeFieldContainer[ReceivedRecord]
-    ack_timeout_ms: int
-    notice: Notice
-    settled: SettleResponse
-    replay: str
-    def __init__(self, records: _Optional[_Iterable[_Union[ReceivedRecord, _Mapping]]] = ..., ack_timeout_ms: _Optional[int] = ..., notice: _Optional[_Union[Notice, _Mapping]] = ..., settled: _Optional[_Union[SettleResponse, _Mapping]] = ..., replay: _Optional[str] = ...) -> None: ...
-
-class ReceivedRecord(_message.Message):
-    __slots__ = ("record", "token")
-    RECORD_FIELD_NUMBER: _ClassVar[int]
-    TOKEN_FIELD_NUMBER: _ClassVar[int]
-    record: _records_pb2.Record
-    token: str
-    def __init__(self, record: _Optional[_Union[_records_pb2.Record, _Mapping]] = ..., token: _Optional[str] = ...) -> None: ...
-
-class SettleRequest(_message.Message):
-    __slots__ = ("acks", "nacks", "extensions")
-    ACKS_FIELD_NUMBER: _ClassVar[int]
-    NACKS_FIELD_NUMBER: _ClassVar[int]
-    EXTENSIONS_FIELD_NUMBER: _ClassVar[int]
-    acks: _containers.RepeatedScalarFieldContainer[str]
-    nacks: _containers.RepeatedCompositeFieldContainer[FailedRecord]
-    extensions: _containers.RepeatedCompositeFieldContainer[ExtendedRecord]
-    def __init__(self, acks: _Optional[_Iterable[str]] = ..., nacks: _Optional[_Iterable[_Union[FailedRecord, _Mapping]]] = ..., extensions: _Optional[_Iterable[_Union[ExtendedRecord, _Mapping]]] = ...) -> None: ...
-
-class FailedRecord(_message.Message):
-    __slots__ = ("token", "kind", "delay_ms", "error")
-    TOKEN_FIELD_NUMBER: _ClassVar[int]
-    KIND_FIELD_NUMBER: _ClassVar[int]
-    DELAY_MS_FIELD_NUMBER: _ClassVar[int]
-    ERROR_FIELD_NUMBER: _ClassVar[int]
-    token: str
-    kind: NackKind
-    delay_ms: int
-    error: str
-    def __init__(self, token: _Optional[str] = ..., kind: _Optional[_Union[NackKind, str]] = ..., delay_ms: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
-
-class ExtendedRecord(_message.Message):
-    __slots__ = ("token", "by_ms")
-    TOKEN_FIELD_NUMBER: _ClassVar[int]
-    BY_MS_FIELD_NUMBER: _ClassVar[int]
-    token: str
-    by_ms: int
-    def __init__(self, token: _Optional[str] = ..., by_ms: _Optional[int] = ...) -> None: ...
-
-class SettleResponse(_message.Message):
-    __slots__ = ("refused",)
-    REFUSED_FIELD_NUMBER: _ClassVar[int]
-    refused: _containers.RepeatedCompositeFieldContainer[RefusedToken]
-    def __init__(self, refused: _Optional[_Iterable[_Union[RefusedToken, _Mapping]]] = ...) -> None: ...
-
-class RefusedToken(_message.Message):
-    __slots__ = ("token", "error")
-    TOKEN_FIELD_NUMBER: _ClassVar[int]
-    ERROR_FIELD_NUMBER: _ClassVar[int]
-    token: str
-    error: _errors_pb2.Error
-    def __init__(self, token: _Optional[str] = ..., error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class TransactRequest(_message.Message):
     __slots__ = ("transaction_id", "appends", "consume", "delays", "refuse_partial_repeat")

@@ -39,15 +39,30 @@ class EventBusStub(object):
                 request_serializer=holdfast_dot_v1_dot_bus__pb2.PublishRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_bus__pb2.PublishResponse.FromString,
                 _registered_method=True)
-        self.PublishStream = channel.stream_stream(
-                '/holdfast.v1.EventBus/PublishStream',
-                request_serializer=holdfast_dot_v1_dot_bus__pb2.PublishRequest.SerializeToString,
-                response_deserializer=holdfast_dot_v1_dot_bus__pb2.PublishStreamResponse.FromString,
+        self.Receive = channel.unary_unary(
+                '/holdfast.v1.EventBus/Receive',
+                request_serializer=holdfast_dot_v1_dot_bus__pb2.ReceiveRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_bus__pb2.ReceiveResponse.FromString,
+                _registered_method=True)
+        self.Settle = channel.unary_unary(
+                '/holdfast.v1.EventBus/Settle',
+                request_serializer=holdfast_dot_v1_dot_bus__pb2.SettleRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_bus__pb2.SettleResponse.FromString,
                 _registered_method=True)
         self.Replay = channel.unary_stream(
                 '/holdfast.v1.EventBus/Replay',
                 request_serializer=holdfast_dot_v1_dot_bus__pb2.ReplayRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_bus__pb2.ReplayResponse.FromString,
+                _registered_method=True)
+        self.PublishStream = channel.stream_stream(
+                '/holdfast.v1.EventBus/PublishStream',
+                request_serializer=holdfast_dot_v1_dot_bus__pb2.PublishRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_bus__pb2.PublishStreamResponse.FromString,
+                _registered_method=True)
+        self.Subscribe = channel.stream_stream(
+                '/holdfast.v1.EventBus/Subscribe',
+                request_serializer=holdfast_dot_v1_dot_bus__pb2.SubscribeRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_bus__pb2.SubscribeResponse.FromString,
                 _registered_method=True)
         self.ReplayMerged = channel.unary_stream(
                 '/holdfast.v1.EventBus/ReplayMerged',
@@ -58,21 +73,6 @@ class EventBusStub(object):
                 '/holdfast.v1.EventBus/GetCut',
                 request_serializer=holdfast_dot_v1_dot_bus__pb2.GetCutRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_bus__pb2.GetCutResponse.FromString,
-                _registered_method=True)
-        self.Subscribe = channel.stream_stream(
-                '/holdfast.v1.EventBus/Subscribe',
-                request_serializer=holdfast_dot_v1_dot_bus__pb2.SubscribeRequest.SerializeToString,
-                response_deserializer=holdfast_dot_v1_dot_bus__pb2.SubscribeResponse.FromString,
-                _registered_method=True)
-        self.Receive = channel.unary_unary(
-                '/holdfast.v1.EventBus/Receive',
-                request_serializer=holdfast_dot_v1_dot_bus__pb2.ReceiveRequest.SerializeToString,
-                response_deserializer=holdfast_dot_v1_dot_bus__pb2.ReceiveResponse.FromString,
-                _registered_method=True)
-        self.Settle = channel.unary_unary(
-                '/holdfast.v1.EventBus/Settle',
-                request_serializer=holdfast_dot_v1_dot_bus__pb2.SettleRequest.SerializeToString,
-                response_deserializer=holdfast_dot_v1_dot_bus__pb2.SettleResponse.FromString,
                 _registered_method=True)
         self.Transact = channel.unary_unary(
                 '/holdfast.v1.EventBus/Transact',
@@ -90,14 +90,37 @@ class EventBusServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Publish(self, request, context):
-        """Appends records. Answered when a majority has fsynced them.
+        """Appends records to a topic. The broker answers when a majority has fsynced them.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Receive(self, request, context):
+        """Returns the next records of a group. The callers of one group share its records.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Settle(self, request, context):
+        """Reports which received records were handled, and which have failed. The broker answers when that is durable.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Replay(self, request, context):
+        """Reads stored records from any broker. It needs no group, and changes nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PublishStream(self, request_iterator, context):
-        """Publishes many requests without waiting. Results come in the order of the requests, and a failed request
+        """The calls below are for more speed, for several topics at once, and for transactions.
+
+        Publishes many requests without waiting. Results come in the order of the requests, and a failed request
         does not end the stream. After an early refusal (see `takes_refusals`), the broker also refuses all later
         requests, which would leave a gap, until a request sets `resumes`.
         """
@@ -105,8 +128,8 @@ class EventBusServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def Replay(self, request, context):
-        """Reads records from any replica; needs no group and moves no offset.
+    def Subscribe(self, request_iterator, context):
+        """Consumes as a member of a group, on a stream. Its rules are in docs/reference/streams.md.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -123,29 +146,6 @@ class EventBusServicer(object):
     def GetCut(self, request, context):
         """Names the present moment in all partitions of all topics. The cut lies behind everything that was
         acknowledged before the call, and never inside a transaction. Needs feature level 4.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def Subscribe(self, request_iterator, context):
-        """Consumes as a member of a group. The broker sends as many records as the client has granted credits for,
-        and acks advance the group's committed offsets.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def Receive(self, request, context):
-        """Delivers records of a group to a program without a stream, such as a cron job. Leases, order, retries and
-        dead letters work as they do for members.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def Settle(self, request, context):
-        """Reports the outcome of received records. The broker answers when the outcome is durable on a majority.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -175,15 +175,30 @@ def add_EventBusServicer_to_server(servicer, server):
                     request_deserializer=holdfast_dot_v1_dot_bus__pb2.PublishRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_bus__pb2.PublishResponse.SerializeToString,
             ),
-            'PublishStream': grpc.stream_stream_rpc_method_handler(
-                    servicer.PublishStream,
-                    request_deserializer=holdfast_dot_v1_dot_bus__pb2.PublishRequest.FromString,
-                    response_serializer=holdfast_dot_v1_dot_bus__pb2.PublishStreamResponse.SerializeToString,
+            'Receive': grpc.unary_unary_rpc_method_handler(
+                    servicer.Receive,
+                    request_deserializer=holdfast_dot_v1_dot_bus__pb2.ReceiveRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_bus__pb2.ReceiveResponse.SerializeToString,
+            ),
+            'Settle': grpc.unary_unary_rpc_method_handler(
+                    servicer.Settle,
+                    request_deserializer=holdfast_dot_v1_dot_bus__pb2.SettleRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_bus__pb2.SettleResponse.SerializeToString,
             ),
             'Replay': grpc.unary_stream_rpc_method_handler(
                     servicer.Replay,
                     request_deserializer=holdfast_dot_v1_dot_bus__pb2.ReplayRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_bus__pb2.ReplayResponse.SerializeToString,
+            ),
+            'PublishStream': grpc.stream_stream_rpc_method_handler(
+                    servicer.PublishStream,
+                    request_deserializer=holdfast_dot_v1_dot_bus__pb2.PublishRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_bus__pb2.PublishStreamResponse.SerializeToString,
+            ),
+            'Subscribe': grpc.stream_stream_rpc_method_handler(
+                    servicer.Subscribe,
+                    request_deserializer=holdfast_dot_v1_dot_bus__pb2.SubscribeRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_bus__pb2.SubscribeResponse.SerializeToString,
             ),
             'ReplayMerged': grpc.unary_stream_rpc_method_handler(
                     servicer.ReplayMerged,
@@ -194,21 +209,6 @@ def add_EventBusServicer_to_server(servicer, server):
                     servicer.GetCut,
                     request_deserializer=holdfast_dot_v1_dot_bus__pb2.GetCutRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_bus__pb2.GetCutResponse.SerializeToString,
-            ),
-            'Subscribe': grpc.stream_stream_rpc_method_handler(
-                    servicer.Subscribe,
-                    request_deserializer=holdfast_dot_v1_dot_bus__pb2.SubscribeRequest.FromString,
-                    response_serializer=holdfast_dot_v1_dot_bus__pb2.SubscribeResponse.SerializeToString,
-            ),
-            'Receive': grpc.unary_unary_rpc_method_handler(
-                    servicer.Receive,
-                    request_deserializer=holdfast_dot_v1_dot_bus__pb2.ReceiveRequest.FromString,
-                    response_serializer=holdfast_dot_v1_dot_bus__pb2.ReceiveResponse.SerializeToString,
-            ),
-            'Settle': grpc.unary_unary_rpc_method_handler(
-                    servicer.Settle,
-                    request_deserializer=holdfast_dot_v1_dot_bus__pb2.SettleRequest.FromString,
-                    response_serializer=holdfast_dot_v1_dot_bus__pb2.SettleResponse.SerializeToString,
             ),
             'Transact': grpc.unary_unary_rpc_method_handler(
                     servicer.Transact,
@@ -248,141 +248,6 @@ class EventBus(object):
             '/holdfast.v1.EventBus/Publish',
             holdfast_dot_v1_dot_bus__pb2.PublishRequest.SerializeToString,
             holdfast_dot_v1_dot_bus__pb2.PublishResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def PublishStream(request_iterator,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.stream_stream(
-            request_iterator,
-            target,
-            '/holdfast.v1.EventBus/PublishStream',
-            holdfast_dot_v1_dot_bus__pb2.PublishRequest.SerializeToString,
-            holdfast_dot_v1_dot_bus__pb2.PublishStreamResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def Replay(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_stream(
-            request,
-            target,
-            '/holdfast.v1.EventBus/Replay',
-            holdfast_dot_v1_dot_bus__pb2.ReplayRequest.SerializeToString,
-            holdfast_dot_v1_dot_bus__pb2.ReplayResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def ReplayMerged(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_stream(
-            request,
-            target,
-            '/holdfast.v1.EventBus/ReplayMerged',
-            holdfast_dot_v1_dot_bus__pb2.ReplayMergedRequest.SerializeToString,
-            holdfast_dot_v1_dot_bus__pb2.ReplayResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def GetCut(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/holdfast.v1.EventBus/GetCut',
-            holdfast_dot_v1_dot_bus__pb2.GetCutRequest.SerializeToString,
-            holdfast_dot_v1_dot_bus__pb2.GetCutResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def Subscribe(request_iterator,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.stream_stream(
-            request_iterator,
-            target,
-            '/holdfast.v1.EventBus/Subscribe',
-            holdfast_dot_v1_dot_bus__pb2.SubscribeRequest.SerializeToString,
-            holdfast_dot_v1_dot_bus__pb2.SubscribeResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -437,6 +302,141 @@ class EventBus(object):
             '/holdfast.v1.EventBus/Settle',
             holdfast_dot_v1_dot_bus__pb2.SettleRequest.SerializeToString,
             holdfast_dot_v1_dot_bus__pb2.SettleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Replay(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/holdfast.v1.EventBus/Replay',
+            holdfast_dot_v1_dot_bus__pb2.ReplayRequest.SerializeToString,
+            holdfast_dot_v1_dot_bus__pb2.ReplayResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PublishStream(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/holdfast.v1.EventBus/PublishStream',
+            holdfast_dot_v1_dot_bus__pb2.PublishRequest.SerializeToString,
+            holdfast_dot_v1_dot_bus__pb2.PublishStreamResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Subscribe(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/holdfast.v1.EventBus/Subscribe',
+            holdfast_dot_v1_dot_bus__pb2.SubscribeRequest.SerializeToString,
+            holdfast_dot_v1_dot_bus__pb2.SubscribeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReplayMerged(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/holdfast.v1.EventBus/ReplayMerged',
+            holdfast_dot_v1_dot_bus__pb2.ReplayMergedRequest.SerializeToString,
+            holdfast_dot_v1_dot_bus__pb2.ReplayResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetCut(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.EventBus/GetCut',
+            holdfast_dot_v1_dot_bus__pb2.GetCutRequest.SerializeToString,
+            holdfast_dot_v1_dot_bus__pb2.GetCutResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -53,11 +53,11 @@ class Archive:
 
 class EventBus:
     Publish = Method[bus_pb2.PublishRequest, bus_pb2.PublishResponse]("/holdfast.v1.EventBus/Publish", bus_pb2.PublishResponse)
+    Receive = Method[bus_pb2.ReceiveRequest, bus_pb2.ReceiveResponse]("/holdfast.v1.EventBus/Receive", bus_pb2.ReceiveResponse)
+    Settle = Method[bus_pb2.SettleRequest, bus_pb2.SettleResponse]("/holdfast.v1.EventBus/Settle", bus_pb2.SettleResponse)
     Replay = Method[bus_pb2.ReplayRequest, bus_pb2.ReplayResponse]("/holdfast.v1.EventBus/Replay", bus_pb2.ReplayResponse)
     ReplayMerged = Method[bus_pb2.ReplayMergedRequest, bus_pb2.ReplayResponse]("/holdfast.v1.EventBus/ReplayMerged", bus_pb2.ReplayResponse)
     GetCut = Method[bus_pb2.GetCutRequest, bus_pb2.GetCutResponse]("/holdfast.v1.EventBus/GetCut", bus_pb2.GetCutResponse)
-    Receive = Method[bus_pb2.ReceiveRequest, bus_pb2.ReceiveResponse]("/holdfast.v1.EventBus/Receive", bus_pb2.ReceiveResponse)
-    Settle = Method[bus_pb2.SettleRequest, bus_pb2.SettleResponse]("/holdfast.v1.EventBus/Settle", bus_pb2.SettleResponse)
     Transact = Method[bus_pb2.TransactRequest, bus_pb2.TransactResponse]("/holdfast.v1.EventBus/Transact", bus_pb2.TransactResponse)
     TransactMany = Method[bus_pb2.TransactManyRequest, bus_pb2.TransactManyResponse]("/holdfast.v1.EventBus/TransactMany", bus_pb2.TransactManyResponse)
 
