@@ -72,6 +72,7 @@ LINKING = [
     ROOT / "CONTRIBUTING.md",
     ROOT / "CHANGELOG.md",
     *sorted(ROOT.glob("benchmarks/*.md")),
+    *sorted(ROOT.glob("chaos/*.md")),
     *sorted(ROOT.glob("tests/*.md")),
 ]
 

@@ -126,7 +126,7 @@ def test_some_plans_have_an_order_and_earlier_draws_do_not_change() -> None:
     drawn = [plan for plan in plans if plan.order is not None]
     assert 50 < len(drawn) < 120
     assert {(plan.order.begin, plan.order.end) for plan in drawn if plan.order} == {(0.0, LONGEST)}
-    # As docs/contribute/simulator.md shows it since before there was an order.
+    # As chaos/simulator.md shows it since before there was an order.
     plan = make_plan(7, changes=False)
     assert (plan.storm, len(plan.faults)) == (8.781076064776347, 70)
 
