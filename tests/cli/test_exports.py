@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import io
+import os
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,11 +13,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast import Record
-from holdfast.cli.actions.exports import from_export, whole_file
-from holdfast.cli.actions.reading import as_row
+from holdfast.cli.actions.exports import from_export
 from holdfast.cli.input.events import Event
 from holdfast.cli.output.printing import to_json
+from holdfast.common.whole_files import whole_file
 from holdfast.errors import InvalidArgumentError
+from holdfast.text.record_json import as_row
 
 content = st.binary(max_size=20) | st.text(max_size=20).map(lambda text: text.encode("utf-8", "replace"))
 times = st.integers(-(1 << 63), (1 << 63) - 1)
@@ -57,11 +59,23 @@ def test_a_file_appears_when_it_is_whole(tmp_path: Path) -> None:
     assert [each.name for each in tmp_path.iterdir()] == ["t.ndjson.gz"]
 
 
-def test_a_file_that_appears_during_an_export_is_not_replaced(tmp_path: Path) -> None:
-    path = tmp_path / "t.ndjson"
-    with pytest.raises(FileExistsError, match="already exists"), whole_file(path):
+@pytest.mark.parametrize("has_links", [True, False])
+def test_a_file_that_appears_at_the_last_moment_is_not_replaced(tmp_path, monkeypatch, has_links):
+    path, link = tmp_path / "t.ndjson", os.link
+
+    def race(source, target):
         path.write_text("mine")
+        if not has_links:
+            raise PermissionError
+        link(source, target)
+
+    monkeypatch.setattr(os, "link", race)
+    with pytest.raises(FileExistsError, match="already exists"), whole_file(path):
+        pass
     assert [each.read_text() for each in tmp_path.iterdir()] == ["mine"]
+    with whole_file(tmp_path / "other") as file:
+        file.write(b"ours")
+    assert sorted(each.read_text() for each in tmp_path.iterdir()) == ["mine", "ours"]
 
 
 @pytest.mark.parametrize(("target", "imported"), [(b"orders", b"archive"), (b"other", b"other")])

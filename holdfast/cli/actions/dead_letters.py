@@ -16,13 +16,13 @@ from holdfast.cli.output.printing import (
     print_table,
     say,
     shown_time,
-    text_or_base64,
 )
 from holdfast.cli.output.progress import ProgressLine
 from holdfast.cli.output.results import Result, wants_json
 from holdfast.operations.records import Labeller
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
+from holdfast.text.record_json import text_or_base64
 
 _COLUMNS = ["DEAD LETTER", "GROUP", "ORIGIN", "ATTEMPTS", "TIME", "LAST ERROR"]
 #: Aligning needs the rows in memory, so a long list is printed as several tables.

@@ -15,11 +15,12 @@ from holdfast.cli.actions.publishing import PublishOptions
 from holdfast.cli.framework.times import parse_duration, parsing
 from holdfast.cli.input.events import Event
 from holdfast.cli.input.feed import Feed
-from holdfast.cli.output.printing import attributes, shown_time, text_or_base64
+from holdfast.cli.output.printing import attributes, shown_time
 from holdfast.cli.output.results import Result
 from holdfast.errors import HoldfastError
 from holdfast.records import Headers
 from holdfast.text.positions import parse_due
+from holdfast.text.record_json import text_or_base64
 from holdfast.text.time_text import moment
 
 #: One transaction ends at this many records, or bytes of values.

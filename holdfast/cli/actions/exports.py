@@ -3,24 +3,19 @@
 from __future__ import annotations
 
 import base64
-import errno
-import gzip
-import os
 from collections.abc import Callable, Iterator
-from contextlib import aclosing, contextmanager
-from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple, cast
+from contextlib import aclosing
+from typing import Any, BinaryIO, NamedTuple
 
 import holdfast
-from holdfast.cli.actions.reading import ReplayRequest, as_row, replay, replay_options
+from holdfast.cli.actions.reading import ReplayRequest, replay, replay_options
 from holdfast.cli.input.events import Event
-from holdfast.cli.output.printing import to_json
 from holdfast.cli.output.progress import ProgressBar
-from holdfast.common.flushing import flush_file
 from holdfast.common.redrives import imported_into, is_copy
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.integrations.extras import needs_extra
 from holdfast.text.json_lines import parse_line
+from holdfast.text.record_json import export_line
 from holdfast.text.text_input import utf8_lines
 
 
@@ -88,11 +83,10 @@ async def export_records(
     assert isinstance(request.topic, str), "an export has one topic"
     count = copies = 0
     lacks_delayed = request.end is None and await _has_delayed(bus, request.topic)
-    # Every line holds the number of partitions, so that any part of an export can be imported.
-    about = {"partitions": (await bus.topic(request.topic)).partitions}
+    partitions = (await bus.topic(request.topic)).partitions
     async with aclosing(replay(bus, request, bar)) as records:
         async for record in records:
-            file.write((to_json(as_row(record) | about) + "\n").encode())
+            file.write(export_line(record, partitions))
             count += 1
             copies += record.redriven
     return Exported(count, copies, lacks_delayed)
@@ -131,36 +125,3 @@ async def _has_delayed(bus: holdfast.Client, topic: str) -> bool:
         return bool(await bus.delayed(topic, 1))
     except FailedPreconditionError:
         return False  # The brokers are too old to have delayed records.
-
-
-@contextmanager
-def whole_file(path: Path) -> Iterator[BinaryIO]:
-    """Open a file that gets its name only when it is complete and on disk. A ``.gz`` file is compressed.
-
-    Raises:
-        FileExistsError: the file exists already.
-    """
-    _check_absent(path)
-    unfinished = path.with_name(f".{path.name}.{os.getpid()}")
-    file = unfinished.open("xb")
-    try:
-        with file:
-            if path.suffix == ".gz":
-                with gzip.GzipFile(filename="", fileobj=file, mode="wb", compresslevel=6) as packed:
-                    yield cast("BinaryIO", packed)
-            else:
-                yield file
-            file.flush()
-            flush_file(file.fileno())
-        # Check again, because a file may have appeared during a long export, and the rename would replace it.
-        _check_absent(path)
-        unfinished.rename(path)
-    finally:
-        unfinished.unlink(missing_ok=True)
-
-
-def _check_absent(path: Path) -> None:
-    if os.path.lexists(path):
-        raise FileExistsError(
-            errno.EEXIST, "the file already exists; choose another name, or delete it", str(path)
-        )

@@ -10,11 +10,12 @@ from typing import Any, Literal
 
 import holdfast
 from holdfast.cli.framework.times import Position
-from holdfast.cli.output.printing import note, text_or_base64, to_json
+from holdfast.cli.output.printing import note, to_json
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.cli.output.results import wants_json
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
+from holdfast.text.record_json import as_row
 from holdfast.text.time_text import format_time
 
 
@@ -102,19 +103,3 @@ def _write_line(record: holdfast.Record, out: Callable[[str], object]) -> None:
     key = "-" if record.key is None else readable(record.key)
     place = format_place(record.topic, record.partition, record.offset)
     out(f"{place}\t{format_time(record.timestamp_us)}\t{key}\t{readable(record.value)}\n")
-
-
-def as_row(record: holdfast.Record) -> dict[str, object]:
-    """Return the JSON form of a record, with everything that was published of it."""
-    row: dict[str, object] = {
-        "topic": record.topic,
-        "partition": record.partition,
-        "offset": record.offset,
-        "timestamp": format_time(record.timestamp_us),
-        "timestamp_us": record.timestamp_us,
-        "append_time_us": record.append_time_us,
-    }
-    row |= text_or_base64("key", record.key) | text_or_base64("value", record.value)
-    if record.headers:
-        row["headers"] = [{"name": name, **text_or_base64("value", value)} for name, value in record.headers]
-    return row

@@ -9,12 +9,13 @@ from contextlib import AsyncExitStack
 import holdfast
 from holdfast.cli.actions.reading import say_waiting
 from holdfast.cli.framework.arguments import original_bytes
-from holdfast.cli.output.printing import text_or_base64, to_json
+from holdfast.cli.output.printing import to_json
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.cli.output.results import wants_json
 from holdfast.common.tasks import cancel
 from holdfast.errors import FailedPreconditionError
 from holdfast.text.plain_text import readable
+from holdfast.text.record_json import text_or_base64
 
 _REDRAW_SECONDS = 0.1
 

@@ -143,7 +143,7 @@ class _Downloads:
 
 def _row(topic: TopicRow, message: records_pb2.Record) -> dict[str, object]:
     from holdfast import Record
-    from holdfast.cli.actions.reading import as_row
+    from holdfast.text.record_json import as_row
 
     record = Record(
         topic.name,
@@ -170,7 +170,7 @@ def _delayed_rows(lost: LostRecords, topic: TopicRow) -> Iterator[dict[str, obje
 
 def _write(path: Path, rows: Iterator[dict[str, object]]) -> int:
     """Write the rows and return their number; without rows, create no file."""
-    from holdfast.cli.actions.exports import whole_file
+    from holdfast.common.whole_files import whole_file
 
     first, count = next(rows, None), 0
     if first is not None:

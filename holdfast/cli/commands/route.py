@@ -13,10 +13,11 @@ from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import TimeBasis, Topic, Yes
 from holdfast.cli.framework.times import parse_group_position, parse_position
-from holdfast.cli.output.printing import note, shown_time, text_or_base64
+from holdfast.cli.output.printing import note, shown_time
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.cli.output.results import Result, Table
 from holdfast.text.plain_text import readable
+from holdfast.text.record_json import text_or_base64
 from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:

@@ -63,8 +63,9 @@ def export_topic(
     The file includes every record that was acknowledged before the export started, except for delayed
     records that are not due yet.
     """
-    from holdfast.cli.actions.exports import export_parquet, export_records, whole_file
+    from holdfast.cli.actions.exports import export_parquet, export_records
     from holdfast.cli.actions.reading import ReplayRequest, progress_bar
+    from holdfast.common.whole_files import whole_file
 
     export = export_records
     if file_format == "parquet":

@@ -222,8 +222,8 @@ def _details(each: holdfast.RecordInGroup, error: str | None) -> str:
 
 
 def _as_dict(event: Event) -> dict[str, Any]:
-    from holdfast.cli.actions.reading import as_row
     from holdfast.cli.output.groups import retry_dict
+    from holdfast.text.record_json import as_row
 
     found, record, errors = event
     return {

@@ -5,7 +5,6 @@ Standard output carries results only; progress and notes go to standard error.
 
 from __future__ import annotations
 
-import base64
 import json
 import re
 import sys
@@ -19,10 +18,9 @@ import typer
 from holdfast.cli.output.layout import table_lines, width_of, wrap
 from holdfast.errors import HoldfastError
 from holdfast.text.plain_text import plain
+from holdfast.text.record_json import json_line
 from holdfast.text.time_text import epoch_us, format_time
 
-#: The control characters and marks of text direction that JSON does not escape by itself.
-_UNSEEN = re.compile("[\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
 #: This finds the start of a shell command, either at the start of a line or after a colon.
 _COMMAND = re.compile(r"(?:^|(?<=: ))(?:holdfast [a-z]|export [A-Z])")
 
@@ -31,8 +29,7 @@ def to_json(value: object) -> str:
     """Return one line of JSON that is safe in a terminal. The values may be dataclasses and datetimes."""
     # If the output is not UTF-8, escape all non-ASCII characters. A JSON parser restores them.
     ascii_only = not (sys.stdout.encoding or "").lower().startswith("utf")
-    text = json.dumps(value, ensure_ascii=ascii_only, separators=(",", ":"), default=_json_value)
-    return text if text.isprintable() else _UNSEEN.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    return json_line(value, ascii_only=ascii_only, default=_json_value)
 
 
 def _json_value(value: Any) -> object:
@@ -105,14 +102,6 @@ def report(error: HoldfastError, *, as_json: bool) -> None:
     note(f"holdfast: {text}{hint} [{error.reason}]")
     for line in pointer:
         print(plain(line), file=sys.stderr)
-
-
-def text_or_base64(name: str, data: bytes | None) -> dict[str, str | None]:
-    """Return ``{name: text}``, or ``{name_base64: …}`` for bytes that are not UTF-8."""
-    try:
-        return {name: None if data is None else data.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(data or b"").decode()}
 
 
 def _cell(value: object) -> str:
