@@ -2,20 +2,25 @@
 
 Three local brokers. Records of 1 KiB go in turn to a topic without routes and to one with ten routes on a
 header, which together match 10 % of them. The time with routes includes the wait for the last copy.
+At last, the same number of records is withdrawn from a topic that two routes have copied.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import statistics
 from collections.abc import Sequence
 from contextlib import aclosing
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import uvloop
 
 import holdfast
 from benchmarks.harness import Row, Stopwatch, calibration, local_cluster, report
 from benchmarks.options import BROKERS, Option, parse_options
+from benchmarks.usage import processor_seconds
 from holdfast.chaos.processes import LocalCluster
 
 ROUTES, KINDS, WINDOW = 10, 100, 5_000
@@ -74,10 +79,32 @@ async def latency(bus: holdfast.Client, count: int) -> Row:
     return Row("publish to the routed copy, in single publishes", middle, "ratio", (low, high))
 
 
+async def withdrawal(bus: holdfast.Client, cluster: LocalCluster, count: int) -> list[Row]:
+    """Withdraw records that have two routed copies each, and take the time from the selection to the end."""
+    for topic in ("garbage", "first", "second"):
+        await bus.create_topic(topic, partitions=3)
+    for target in ("first", "second"):
+        await bus.set_route(target, "garbage", to=target)
+    await publish(bus, "garbage", count)
+    for target in ("first", "second"):
+        await bus.wait_for_route(target, timeout=600)
+    pids = [os.getpid(), *(broker.pid for broker in cluster.brokers.values())]
+    with TemporaryDirectory() as folder:
+        before, watch = sum(map(processor_seconds, pids)), Stopwatch()
+        done = await bus.withdraw("garbage", start="earliest", end="latest", save=Path(folder, "saved"))
+        seconds, used = watch.seconds, sum(map(processor_seconds, pids)) - before
+    assert list(done.by_topic.values()) == [count] * 3
+    return [
+        Row.median("withdrawing records with two routed copies each", [seconds], "s"),
+        Row.median("its processor time, of the client and all brokers", [used], "s"),
+    ]
+
+
 async def measure(cluster: LocalCluster, records: int, rounds: int) -> list[Row]:
-    """Take both figures."""
+    """Take all figures."""
     async with holdfast.connect(cluster.endpoints) as bus:
-        return [await throughput(bus, records, rounds), await latency(bus, 100 * rounds)]
+        rows = [await throughput(bus, records, rounds), await latency(bus, 100 * rounds)]
+        return rows + await withdrawal(bus, cluster, records)
 
 
 OPTIONS = (

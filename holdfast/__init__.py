@@ -110,6 +110,7 @@ if TYPE_CHECKING:
         TopicInfo,
     )
     from holdfast.client.model.verdict import Outcome, Verdict
+    from holdfast.client.model.withdrawal import Withdrawal
     from holdfast.client.options import ClientOptions
     from holdfast.client.publishing.commit import TransactionResult
     from holdfast.client.publishing.transaction import Transaction
@@ -193,6 +194,7 @@ _HOMES = {
     "client.model.retry": ("Retry",),
     "client.model.replays": ("ReplayInfo",),
     "client.model.erasure": ("Erased",),
+    "client.model.withdrawal": ("Withdrawal",),
     "client.model.routes": ("RecordInRoute", "RouteInfo", "RouteRepair", "RouteTrial", "RouteVerdict"),
     "client.model.archive": (
         "ArchiveDamage",
@@ -331,6 +333,7 @@ __all__ = [
     "TransactionResult",
     "Verdict",
     "Welcomed",
+    "Withdrawal",
     "WorkerState",
     "WorkerStatus",
     "connect",

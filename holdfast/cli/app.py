@@ -41,6 +41,7 @@ from holdfast.cli.commands import (
     transfer,
     vacuum,
     where,
+    withdraw,
     worker,
 )
 from holdfast.cli.framework.arguments import ValuesCommand
@@ -108,6 +109,7 @@ app.command("vacuum", rich_help_panel=_BROKERS)(vacuum.vacuum)
 app.command("export", rich_help_panel=_DATA)(transfer.export_topic)
 app.command("import", rich_help_panel=_DATA)(transfer.import_topic)
 app.command("erase", rich_help_panel=_DATA)(erase.erase)
+app.command("withdraw", rich_help_panel=_DATA)(withdraw.withdraw)
 app.command("where", rich_help_panel=_DATA)(where.where)
 app.add_typer(delayed.app, name="delayed", rich_help_panel=_DATA)
 app.add_typer(schedule.app, name="schedule", rich_help_panel=_DATA)

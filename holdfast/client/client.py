@@ -33,6 +33,7 @@ from holdfast.client.calls.routes import RouteCalls
 from holdfast.client.calls.schemas import SchemaCalls
 from holdfast.client.calls.timers import TimerCalls
 from holdfast.client.calls.topics import TopicCalls
+from holdfast.client.calls.withdrawing import WithdrawalCalls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.host import HandlerHost
@@ -69,6 +70,7 @@ _NAME_TYPES = (str, bytes)
 
 class Client(
     FindCalls,
+    WithdrawalCalls,
     ChangeCalls,
     ResolvingCalls,
     ReadingCalls,

@@ -46,7 +46,7 @@ SUBJECTS = (
     Subject(
         "topics",
         "Topics",
-        "topics backlog compaction erasing erasure",
+        "topics backlog compaction erasing erasure withdrawing withdrawal",
         "Client.create_topic TopicInfo PartitionInfo",
     ),
     Subject(

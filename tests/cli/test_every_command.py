@@ -73,6 +73,7 @@ class ParsedError(BaseException):
 
 #: What a command needs besides its required arguments before it looks at its times.
 NEEDS = {
+    ("withdraw",): ["--dry-run"],
     ("push",): ["--secret-file", __file__],
     ("publish",): ["value"],
     ("where",): ["--key", "k"],

@@ -49,6 +49,10 @@ NUMBERS = {
         "deletes 10 records; group billing has not settled 2; group idle has not settled 7",
     ),
     "topic update": ("orders --retention 1m", "deletes 10 records that are older"),
+    "withdraw": (
+        "orders --from earliest --to latest --where 'json.n < 4' --save saved",
+        "withdraws 4 records of orders and 6 copies (4 in copies, 2 in dead)",
+    ),
 }
 REASONS = {
     "archive repair": "it only puts records back",

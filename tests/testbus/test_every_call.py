@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from datetime import timedelta
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -135,6 +136,9 @@ async def routes(test, bus):
     await bus.delete_route("r")
     assert (await bus.erase("copies", "nobody", dry_run=True)).records == 0
     assert (await bus.erase("copies", "nobody")).records == 0
+    preview = await bus.withdraw("copies", start="earliest", end="latest", dry_run=True)
+    with TemporaryDirectory() as folder:
+        assert (await bus.apply_withdrawal(preview, save=f"{folder}/copies")).by_topic == {"copies": 4}
 
 
 async def named_replays(test, bus):

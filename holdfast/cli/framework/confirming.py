@@ -41,8 +41,8 @@ def confirm(
         typer.Exit: the user declined.
     """
     asks = not yes and sys.stdin.isatty()
-    if not (asks or yes or scripts_pass):
-        raise typer.BadParameter(f"{what}, and there is no terminal for a confirmation; add --yes.")
+    if not scripts_pass:
+        check_confirmable(yes, what)
     numbers = count()
     if not asks:
         if numbers:
@@ -52,6 +52,16 @@ def confirm(
     if not typer.confirm(plain(f"In {cluster or _connected_cluster()}: {question}"), err=True):
         note(otherwise)
         raise typer.Exit(1)
+
+
+def check_confirmable(yes: bool, what: str) -> None:
+    """Refuse a command that has neither ``--yes`` nor a terminal.
+
+    Raises:
+        typer.BadParameter: it has neither.
+    """
+    if not (yes or sys.stdin.isatty()):
+        raise typer.BadParameter(f"{what}, and there is no terminal for a confirmation; add --yes.")
 
 
 def counting(session: Session, count: Callable[[Client], Awaitable[str]]) -> Callable[[], str]:

@@ -50,6 +50,7 @@ from holdfast.client.model.schemas import SchemaInfo, SchemaReport
 from holdfast.client.model.timers import Delayed, Missed, ScheduleInfo
 from holdfast.client.model.times import Duration, Milliseconds, Time
 from holdfast.client.model.types import Batch, ClusterInfo, PartitionDigest, TopicInfo
+from holdfast.client.model.withdrawal import Withdrawal
 from holdfast.common.group_position import GroupPosition
 from holdfast.common.identities import Action
 from holdfast.conditions import Condition
@@ -128,6 +129,26 @@ class BlockingCalls:
             FailedPreconditionError: the cluster's feature level is too low for grants.
         """
         self._inner.run(self._client.allow(identity, action, pattern, timeout=timeout))
+
+    def apply_withdrawal(
+        self,
+        preview: Withdrawal,
+        *,
+        save: str | os.PathLike[str],
+        on_progress: Progress | None = None,
+        timeout: Duration | None = None,
+    ) -> Withdrawal:
+        """Withdraw exactly the records that a dry run of ``withdraw`` has counted, and their later copies.
+
+        The other arguments and the errors are those of ``withdraw``.
+
+        Raises:
+            FailedPreconditionError: since the dry run, some of the records have gone, or the topics that may
+                hold copies have changed. Nothing was removed.
+        """
+        return self._inner.run(
+            self._client.apply_withdrawal(preview, save=save, on_progress=on_progress, timeout=timeout)
+        )
 
     def archive_status(self, *, timeout: Duration | None = None) -> ArchiveStatus:
         """Return the archive's size, backlog and errors. The brokers download nothing for this call."""
@@ -1884,3 +1905,51 @@ class BlockingCalls:
             DeadlineExceededError: the route is still behind after ``timeout`` seconds.
         """
         return self._inner.run(self._client.wait_for_route(name, timeout=timeout))
+
+    def withdraw(
+        self,
+        topic: str,
+        *,
+        start: PositionInput,
+        end: PositionInput,
+        where: str | Condition | None = None,
+        save: str | os.PathLike[str] | None = None,
+        dry_run: bool = False,
+        on_progress: Progress | None = None,
+        timeout: Duration | None = None,
+    ) -> Withdrawal:
+        """Save the records of a window to a file, and remove them and their copies for all readers.
+
+        Copies are those that routes, dead letters and redrives have made. The call needs ``manage`` and
+        ``consume`` on every topic that may hold them. It cannot undo what handlers have done.
+
+        Args:
+            start: an append time, a cut or "earliest", in the forms that ``replay`` takes.
+            end: the exclusive end: an append time, a cut or "latest".
+            where: a condition; only the records that match it are withdrawn.
+            save: the file to create, which ``holdfast import`` takes. A name that ends in .gz is compressed.
+                An existing file is accepted only if it holds exactly the selected records.
+            dry_run: change and write nothing, and return a preview for ``apply_withdrawal``.
+            on_progress: is called with the finished and the total work of the present step.
+            timeout: the seconds for each read to find a broker, and for the removal. With None, the call
+                waits as long as the removal makes progress.
+
+        Raises:
+            InvalidArgumentError: the window is reversed or reaches into the future, or ``save`` is missing.
+            FailedPreconditionError: the topic is compacted or protected, or the feature level is below 9.
+            LimitExceededError: the window has too many records for one withdrawal.
+            OSError: the file exists or cannot be written; nothing was removed.
+            DeadlineExceededError: the removal has not finished in time. The brokers continue it.
+        """
+        return self._inner.run(
+            self._client.withdraw(
+                topic,
+                start=start,
+                end=end,
+                where=where,
+                save=save,
+                dry_run=dry_run,
+                on_progress=on_progress,
+                timeout=timeout,
+            )
+        )

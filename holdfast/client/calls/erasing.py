@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.erasure import Erased
@@ -51,31 +51,49 @@ class EraseCalls(Calls):
             FailedPreconditionError: the cluster's feature level is below 4.
         """
         request = erase_request(topics, keys, self._effects.transaction_id())
-        now, patience = asyncio.get_running_loop().time, to_seconds(timeout, self.options.timeout)
-        deadline, reached = now() + patience, (0, 0)
         method = Erasures.PreviewErase if dry_run else Erasures.Erase
-        answer = await self._connected.call(method, request, patience)
+
+        async def ask(wait_ms: int, resume: bytes, seconds: float) -> pb.EraseResponse:
+            request.wait_ms, request.resume = wait_ms, resume
+            return await self._connected.call(method, request, seconds)
+
+        answer = await self._poll_erasure(ask, on_progress, timeout)
+        if answer.finished:
+            return from_response(answer)
+        if dry_run:
+            raise DeadlineExceededError(
+                f"the dry run has searched {answer.searched:,} of {answer.total:,} records; "
+                "repeat it with a longer timeout"
+            )
+        raise DeadlineExceededError(
+            f"the erase has searched {answer.searched:,} of {answer.total:,} records, and the "
+            "brokers continue it; erase the same keys again to wait for the end"
+            + (f". It waits because {answer.problem}" if answer.problem else "")
+        )
+
+    async def _poll_erasure(
+        self,
+        ask: Callable[[int, bytes, float], Awaitable[pb.EraseResponse]],
+        on_progress: Progress | None,
+        timeout: Duration | None,
+    ) -> pb.EraseResponse:
+        """Repeat a request until its erasure has finished or the time is over, and return the last answer.
+
+        Args:
+            ask: sends the request with a ``wait_ms``, a ``resume`` and a timeout in seconds.
+        """
+        now, patience = asyncio.get_running_loop().time, to_seconds(timeout, self.options.timeout)
+        deadline, reached, wait_ms = now() + patience, (0, 0), 1
+        answer = await ask(wait_ms, b"", patience)
         while True:
             if on_progress is not None:
                 on_progress(answer.searched, answer.total)
-            if answer.finished:
-                return from_response(answer)
             if timeout is None and (answer.searched, answer.purged_objects) != reached:
                 deadline, reached = now() + patience, (answer.searched, answer.purged_objects)
-            if now() >= deadline and dry_run:
-                raise DeadlineExceededError(
-                    f"the dry run has searched {answer.searched:,} of {answer.total:,} records; "
-                    "repeat it with a longer timeout"
-                )
-            if now() >= deadline:
-                raise DeadlineExceededError(
-                    f"the erase has searched {answer.searched:,} of {answer.total:,} records, and the "
-                    "brokers continue it; erase the same keys again to wait for the end"
-                    + (f". It waits because {answer.problem}" if answer.problem else "")
-                )
-            request.resume = answer.resume
-            request.wait_ms = min(request.wait_ms * 8, _LONGEST_WAIT_MS)
-            answer = await self._connected.call(method, request, max(deadline - now(), _LAST_CALL_S))
+            if answer.finished or now() >= deadline:
+                return answer
+            wait_ms = min(wait_ms * 8, _LONGEST_WAIT_MS)
+            answer = await ask(wait_ms, answer.resume, max(deadline - now(), _LAST_CALL_S))
 
 
 def erase_request(topics: str | Iterable[str], keys: Keys, erase_id: bytes) -> pb.EraseRequest:

@@ -22,11 +22,11 @@ class ReplayFilter:
 
     def __init__(self, where: str | Condition) -> None:
         self._condition = to_condition(where)
-        self._failures = Failures()
+        self.failures = Failures()
 
     async def apply(self, batch: Batch) -> Batch:
         """Return the matching records of a batch, which may be none."""
-        kept, pacer, failures = [], loop_pacer(), self._failures
+        kept, pacer, failures = [], loop_pacer(), self.failures
         # Only the columns that the condition names are decoded.
         named, count = self._condition.variables, len(batch)
         subjects = map(
@@ -51,8 +51,8 @@ class ReplayFilter:
 
     def close(self) -> None:
         """Log the number of errors, of which only the first was logged so far."""
-        if self._failures.count > 1:
-            logger.warning("%s", self._failures.in_words("the replay's condition"))
+        if self.failures.count > 1:
+            logger.warning("%s", self.failures.in_words("the replay's condition"))
 
 
 def without_redriven(batch: Batch, topics: str | Sequence[str]) -> Batch:

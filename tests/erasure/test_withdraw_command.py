@@ -1,0 +1,321 @@
+"""`holdfast withdraw` and its Python calls select, save and remove exactly what the preview has counted."""
+
+import errno
+import gzip
+import json
+import os
+import re
+import stat
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+import holdfast
+from holdfast import Client, GroupDefinition
+from holdfast.cli.run import INTERRUPTED, USAGE
+from holdfast.common import whole_files, withdrawals
+from holdfast.errors import (
+    FailedPreconditionError,
+    InvalidArgumentError,
+    OffsetOutOfRangeError,
+    UnavailableError,
+)
+
+pytestmark = pytest.mark.slow
+
+ALL = {"start": "earliest", "end": "latest"}
+LINE = "withdraw a --from earliest --to latest --where json.bad --save saved"
+EVERYTHING, GOOD, BAD = list(range(10)), [0, 2, 4, 6, 8], [1, 3, 5, 7, 9]
+
+
+@pytest.fixture
+def shop(commands, monkeypatch, tmp_path):
+    """The odd ones of ten records in `a` are bad. Routes copy them to `b`, with other keys, and on to `c`."""
+    for topic in "abc":
+        commands.bus.create_topic(topic, partitions=2)
+    commands.bus.set_route("ab", "a", to="b", new_key="json.other")
+    commands.bus.set_route("bc", "b", to="c")
+    publish(commands, EVERYTHING)
+    monkeypatch.chdir(tmp_path)
+    return commands
+
+
+def publish(shop, numbers):
+    for n in numbers:
+        shop.test.publish("a", {"n": n, "bad": n % 2 == 1, "other": f"o{n % 3}"}, f"k{n}")
+    shop.test.settle()
+
+
+def numbers(shop, topic):
+    return sorted(json.loads(record.value)["n"] for record in shop.test.records(topic))
+
+
+def holds(shop, wanted):
+    return [numbers(shop, topic) for topic in "abc"] == [wanted] * 3
+
+
+def saved(name="saved"):
+    data = Path(name).read_bytes()
+    lines = (gzip.decompress(data) if name.endswith(".gz") else data).splitlines()
+    return [json.loads(json.loads(line)["value"])["n"] for line in lines]
+
+
+def test_the_records_go_with_their_copies_and_the_file_has_only_the_records(shop):
+    done = shop(f"{LINE} --yes")
+    assert done.out == "withdrew 5 records of a and 10 copies (5 in b, 5 in c)\n"
+    assert "holdfast import a --file saved" in done.err
+    assert holds(shop, GOOD)
+    assert saved() == BAD
+    assert os.listdir() == ["saved"]
+
+
+def test_json_has_the_counts(shop):
+    preview = json.loads(shop(f"{LINE} --dry-run --json").out)
+    assert (preview["records"], preview["by_topic"], preview["file"]) == (5, dict.fromkeys("abc", 5), None)
+    assert json.loads(shop(f"{LINE} --yes --json").out) == preview | {"file": "saved"}
+
+
+def test_a_dry_run_a_declined_question_and_a_script_without_yes_leave_nothing(shop):
+    assert "would withdraw 5 records of a and 10 copies" in shop(f"{LINE} --dry-run").out
+    assert "nothing was withdrawn" in shop(LINE, answer=False, status=1).err
+    assert "add --yes" in shop(LINE, status=USAGE).err
+    assert holds(shop, EVERYTHING)
+    assert os.listdir() == []
+    shop(LINE, answer=True)
+    assert holds(shop, GOOD)
+
+
+def test_records_that_come_during_the_question_stay_and_later_copies_go(shop, monkeypatch):
+    def answer_slowly(*_, **__):
+        publish(shop, [11, 13])
+        shop.bus.seek_route("bc", "earliest")
+        shop.test.settle()
+
+    monkeypatch.setattr("holdfast.cli.commands.withdraw.confirm", answer_slowly)
+    assert "made 5 of the copies after the preview" in shop(f"{LINE} --yes").err
+    assert numbers(shop, "a") == numbers(shop, "b") == [*GOOD, 11, 13]
+    assert numbers(shop, "c") == sorted([*GOOD, 11, 13] * 2)
+    assert saved() == BAD
+
+
+def test_times_are_append_times_and_the_end_is_exclusive(shop):
+    times = []
+    for n in (20, 21, 22):
+        shop.test.advance(60)
+        times.append(shop.test.clock.now())
+        shop.bus.publish("a", {"n": n, "other": "o"}, timestamp=times[0] - timedelta(days=n))
+    shop.test.settle()
+    assert shop.bus.withdraw("a", start="-90s", end=times[2], save="saved").by_topic == dict.fromkeys(
+        "abc", 1
+    )
+    assert holds(shop, [*EVERYTHING, 20, 22])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "status", "message"),
+    [
+        ("a --to latest --save f", USAGE, "--from"),
+        ("a --from earliest --save f", USAGE, "--to"),
+        ("a --from earliest --to latest", USAGE, "give --save"),
+        ("a --from '' --to latest --save f", USAGE, "--from"),
+        ("a --from earliest --to latest --where ' ' --save f", USAGE, "it is empty"),
+        ("a --from earliest --to latest --where 'json.n >' --save f", 1, "INVALID_ARGUMENT"),
+        ("a --from 2001-01-02 --to 2001-01-01 --save f", 1, "must be before its end"),
+        ("a --from latest --to earliest --save f", 1, "must be before its end"),
+        ("a --from earliest --to 2999-01-01 --save f", 1, "in the future"),
+        ("a --from 0 --to 1700000000 --save f", 1, "not an offset"),
+        ("a --from earliest --to cut:ab:5 --save f", 1, "history"),
+        ("a --from earliest --to latest --save missing/f", 1, "no such folder"),
+        ("a --from earliest --to latest --save -", 1, "the name of a file"),
+        ("typo --from earliest --to latest --save f", 1, "typo"),
+        ("'*' --from earliest --to latest --save f", 1, "*"),
+    ],
+)
+def test_bad_input_changes_nothing(shop, arguments, status, message):
+    assert message in shop(f"withdraw {arguments} --yes", status=status).err
+    assert holds(shop, EVERYTHING)
+    assert os.listdir() == []
+
+
+def test_python_refuses_a_missing_end_or_file_an_empty_condition_and_a_used_result(shop):
+    first = shop.bus.cut()
+    publish(shop, [10])
+    for wrong in ({"end": None}, {"save": None}, {"where": ""}, {"start": shop.bus.cut(), "end": first}):
+        with pytest.raises(InvalidArgumentError):
+            shop.bus.withdraw("a", **ALL | {"save": "saved"} | wrong)
+    done = shop.bus.withdraw("a", start=first, end="latest", save="saved")
+    with pytest.raises(InvalidArgumentError, match="dry_run"):
+        shop.bus.apply_withdrawal(done, save="other")
+    assert holds(shop, EVERYTHING)
+
+
+def test_dead_letters_and_redriven_copies_go_and_are_not_saved(shop):
+    shop.bus.create_topic("dead")
+
+    @shop.test.subscriber("a", group="g", dead_letter="dead")
+    async def reject(value: dict):
+        if value["n"] < 4:
+            raise holdfast.RejectRecord("no")
+
+    shop.test.settle()
+    shop("dead-letter redrive dead --yes")
+    shop.test.settle()
+    assert "5 records of a and 16 copies (2 in a, 5 in b, 5 in c, 4 in dead)" in shop(f"{LINE} --yes").out
+    assert numbers(shop, "a") == [0, 0, 2, 2, 4, 6, 8]
+    assert numbers(shop, "dead") == [0, 0, 2, 2]
+    assert saved() == BAD
+
+
+def test_an_imported_route_header_counts_only_in_the_routes_own_target(shop):
+    shop.bus.create_topic("d")
+    shop.bus.set_route("ad", "a", to="d", where="json.n > 99")
+    shop.test.advance(1)
+    for copy in shop.test.records("b"):
+        shop.bus.publish("d", copy.value, copy.key, headers=copy.headers, timestamp=copy.timestamp)
+    shop(f"{LINE} --yes")
+    assert holds(shop, GOOD)
+    assert numbers(shop, "d") == EVERYTHING
+
+
+@pytest.mark.parametrize(
+    ("setting", "word", "way_out"),
+    [
+        ({"protected": True}, "protected", "--no-protected"),
+        ({"compact_after_ms": 10**9}, "compacted", "publish"),
+    ],
+)
+def test_a_guarded_topic_is_refused_and_a_guarded_target_is_named(shop, setting, word, way_out):
+    shop.bus.change_topic("c", **setting)
+    refusal = shop(f"{LINE.replace(' a ', ' c ')} --yes", status=1).err
+    assert word in refusal
+    assert way_out in refusal
+    assert os.listdir() == []
+    assert f"any copies in c stay, because it is {word}" in shop(f"{LINE} --yes").err
+    assert [numbers(shop, topic) for topic in "abc"] == [GOOD, GOOD, EVERYTHING]
+
+
+def test_the_question_follows_warnings_of_idempotency_keys_and_of_a_failing_condition(shop):
+    assert "warning" not in shop(f"{LINE} --dry-run").err
+    shop.bus.change_topic("a", idempotency_ttl_ms=60_000)
+    shop.bus.publish("a", b"no JSON")
+    said = shop(LINE, answer=False, status=1).err
+    assert "idempotency keys stay" in said
+    assert "the condition failed on 1 record" in said
+
+
+def test_the_result_names_the_groups_that_had_passed_records(shop):
+    for group, topic in (("idle", "a"), ("done", "c")):
+        shop.bus.create_group(group, GroupDefinition(topics=topic))
+    shop.bus.seek_group("done", "c", "latest")
+
+    @shop.test.subscriber("a", group="parking", ordering="none")
+    async def park_the_good_ones(value: dict):
+        if not value["bad"]:
+            raise holdfast.ParkRecord
+
+    shop.test.settle()
+    assert "group done has already passed up to 5" in shop(f"{LINE} --dry-run").err
+    assert shop.bus.withdraw("a", **ALL, where="json.bad", save="saved").passed == {"done": 5, "parking": 5}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda bus: bus.erase("a", "k1"),
+        lambda bus: bus.change_topic("a", protected=True),
+        lambda bus: bus.change_topic("c", protected=True),
+        lambda bus: (bus.create_topic("d"), bus.set_route("cd", "c", to="d", start="earliest")),
+    ],
+)
+def test_an_outdated_preview_removes_and_writes_nothing(shop, change):
+    preview = shop.bus.withdraw("a", **ALL, where="json.bad", dry_run=True)
+    change(shop.bus)
+    with pytest.raises(FailedPreconditionError):
+        shop.bus.apply_withdrawal(preview, save="saved")
+    assert numbers(shop, "b") == EVERYTHING
+    assert os.listdir() == []
+
+
+def test_a_target_that_appears_at_the_last_moment_is_named(shop, monkeypatch):
+    remove = Client._remove
+
+    async def add_a_route(bus, *given):
+        await bus.create_topic("d")
+        await bus.set_route("cd", "c", to="d", start="earliest")
+        return await remove(bus, *given)
+
+    monkeypatch.setattr(Client, "_remove", add_a_route)
+    assert "d began to get copies during the withdrawal" in shop(f"{LINE} --yes").err
+
+
+def test_a_cut_that_retention_has_passed_is_refused_with_advice_that_works(shop):
+    cut, time = shop.bus.cut(), shop.test.clock.now() + timedelta(seconds=1)
+    shop.test.advance(2)
+    publish(shop, [11])
+    shop.bus.change_topic("c", retention_ms=60_000)
+    shop.test.advance(600)
+    with pytest.raises(OffsetOutOfRangeError, match="start the window at a time"):
+        shop.bus.withdraw("a", start=cut, end="latest", save="saved")
+    assert shop.bus.withdraw("a", start=time, end="latest", save="saved").by_topic == {"a": 1, "b": 1, "c": 0}
+
+
+def test_too_many_records_are_refused_before_the_file(shop, monkeypatch):
+    monkeypatch.setattr(withdrawals, "MAX_BLOCKS", 2)
+    assert "shorter windows" in shop(f"{LINE} --yes", status=1).err
+    assert os.listdir() == []
+
+
+def test_the_file_and_its_name_are_on_disk_before_the_request(shop, monkeypatch):
+    steps, fsync, remove = [], os.fsync, Client._remove
+
+    def flush(descriptor):
+        steps.append("folder" if stat.S_ISDIR(os.fstat(descriptor).st_mode) else os.fstat(descriptor).st_size)
+        fsync(descriptor)
+
+    monkeypatch.setattr(whole_files, "flush_file", flush)
+    monkeypatch.setattr("holdfast.common.flushing.flush_file", flush)
+    monkeypatch.setattr(Client, "_remove", lambda *given: steps.append("request") or remove(*given))
+    shop(f"{LINE} --yes")
+    assert steps == [Path("saved").stat().st_size, "folder", "request"]
+
+
+def test_a_full_disk_removes_nothing(shop, monkeypatch):
+    def fail(_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(whole_files, "flush_file", fail)
+    assert "No space left" in shop(f"{LINE} --yes", status=1).err
+    assert holds(shop, EVERYTHING)
+    assert os.listdir() == []
+
+
+@pytest.mark.parametrize("name", ["saved", "saved.gz"])
+def test_a_repeat_takes_over_only_a_file_with_exactly_its_records(shop, monkeypatch, name):
+    async def fail(*_):
+        raise UnavailableError("no broker answers")
+
+    line = f"{LINE.replace('saved', name)} --yes"
+    with monkeypatch.context() as patch:
+        patch.setattr(Client, "_remove", fail)
+        assert f"keep {name}" in shop(line, status=1).err
+    before = Path(name).read_bytes()
+    for other in ("json.n == 1", "json.n > 0"):
+        assert "never overwritten" in shop(line.replace("json.bad", f"'{other}'"), status=1).err
+    Path("cut" + name).write_bytes(before[:-9])
+    assert "never overwritten" in shop(line.replace(name, "cut" + name), status=1).err
+    assert holds(shop, EVERYTHING)
+    shop(line)
+    assert holds(shop, GOOD)
+    assert re.search(f"{name} is unchanged.*keep it", shop(line).err)
+    assert Path(name).read_bytes() == before
+    assert saved(name) == BAD
+
+
+def test_ctrl_c_at_the_question_leaves_no_file(shop, monkeypatch):
+    def interrupt(*_, **__):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("holdfast.cli.commands.withdraw.confirm", interrupt)
+    shop(f"{LINE} --yes", status=INTERRUPTED)
+    assert os.listdir() == []
