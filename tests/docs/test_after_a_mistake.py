@@ -1,0 +1,302 @@
+"""Each recipe of "After a mistake" runs as printed, and leaves each published order booked once."""
+
+import asyncio
+import inspect
+import re
+import shlex
+import sqlite3
+import subprocess
+import sys
+from contextlib import ExitStack, closing
+from datetime import UTC, datetime, timedelta
+
+import psycopg
+import pytest
+
+import holdfast
+from holdfast.chaos import postgres
+from holdfast.chaos.ports import free_ports
+from holdfast.inbox import PostgresInbox, SqliteInbox
+from tests.docs.mistakes import BLOCKS, PAGE, PARKED, Shop, a_second_later, fill, now
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def shop(request, endpoint, tmp_path, caplog, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOLDFAST_ENDPOINTS", endpoint)
+    with ExitStack() as stack:
+        if getattr(request, "param", "") != "postgres":
+            db, inbox = stack.enter_context(closing(sqlite3.connect(":memory:"))), SqliteInbox
+        elif postgres.find() is None:
+            pytest.skip(postgres.MISSING)
+        else:
+            server = stack.enter_context(postgres.Postgres())
+            db, inbox = stack.enter_context(psycopg.connect(server.dsn)), PostgresInbox
+        async with holdfast.connect(endpoint) as bus:
+            shop = Shop(tmp_path.name, endpoint, bus, caplog)
+            await shop.open(db, inbox)
+            yield shop
+
+
+def reject(*numbers, error="a bug"):
+    def bug(n):
+        if n in numbers:
+            raise holdfast.RejectRecord(error)
+
+    return bug
+
+
+async def letters(shop):
+    return sorted([int(each.key) async for each in shop.bus.dead_letters(shop.dead)])
+
+
+async def rebuild(shop):
+    wait, delete = BLOCKS["Rebuild"]
+    new = f"{shop.name}.new"
+    await shop.work(new, ledger=new)
+    await shop.follow(wait, NEW=new)
+    await shop.follow(delete, OLD=shop.group)
+    await shop.check(new, ledger=new)
+
+
+def test_each_recipe_has_a_test():
+    tested = re.findall(r'BLOCKS\["(.*?)"\]', inspect.getsource(sys.modules[__name__]))
+    assert set(tested) >= {heading for heading, blocks in BLOCKS.items() if blocks}
+
+
+async def test_changed_settings(shop):
+    (changes,) = BLOCKS["After a mistake"]
+    before = await shop.bus.topic(shop.topic), (await shop.bus.group(shop.group)).definition
+    await shop.bus.change_topic(shop.topic, max_record_bytes=1)
+    await shop.work(rate_limit="1000/s", retry=holdfast.Retry(attempts=1))
+    await shop.undo(await shop.follow(changes), f"update topic {shop.topic}")
+    assert (await shop.bus.topic(shop.topic), (await shop.bus.group(shop.group)).definition) == before
+    await shop.check()
+
+
+async def test_a_rebuild_counts_a_redriven_record_once(shop):
+    await shop.work(bug=lambda n: reject(33)(n) or n % 2)
+    await shop.bus.redrive_dead_letters(shop.dead)
+    await rebuild(shop)
+
+
+@pytest.mark.parametrize("shop", ["sqlite", "postgres"], indirect=True)
+async def test_a_bad_deploy(shop):
+    (sql, commands), earlier = BLOCKS["A bad deploy"], shop.booked()
+    if isinstance(shop.db, sqlite3.Connection):
+        sql = sql.replace("'TIME'", re.search("With SQLite, write `(.*?)`", PAGE)[1])
+        await a_second_later()
+    time = now()
+    await shop.publish(20)
+    position = await shop.work(bug=lambda n: reject(35, 50)(n) or n % 3)
+    await shop.publish(10)
+    assert earlier.total() < shop.booked().total() < 50
+
+    shop.db.execute(f"DELETE FROM booked WHERE n NOT IN {tuple(earlier)}")
+    shop.db.execute(fill(sql, TIME=time, **shop.words))
+    shop.db.commit()
+    await shop.follow(commands, TIME=time, POSITION=position)
+    await shop.check()
+    assert await letters(shop) == []
+
+
+@pytest.mark.parametrize("mistake", ["seek GROUP --to latest", "seek GROUP --to earliest", "delete GROUP"])
+async def test_a_wrong_seek_or_a_deleted_group(shop, mistake):
+    (changes,) = BLOCKS["A wrong seek, or a deleted group"]
+    await shop.follow(f"holdfast group {mistake}")
+    await shop.publish(10)
+    await shop.work()
+    await shop.undo(await shop.follow(changes), f"{mistake.split()[0]} group")
+    await shop.check()
+
+
+async def test_a_renamed_group(shop):
+    (commands,), new = BLOCKS["A renamed group"], f"{shop.name}.renamed"
+    await shop.work(new)
+    await shop.follow(commands, OLD=shop.group, NEW=new)
+    await shop.check(new)
+
+
+async def test_a_stray_worker(shop):
+    changes, seek = BLOCKS["A stray worker"][0].splitlines()
+    before = (await shop.bus.group(shop.group)).definition
+    position = await shop.work(ledger="laptop", retry=holdfast.Retry(attempts=1))
+    await shop.publish(10)
+    await shop.work()
+    await shop.undo(await shop.follow(changes), "attempts")
+    await shop.follow(seek, POSITION=position)
+    assert (await shop.bus.group(shop.group)).definition == before
+    await shop.check()
+
+
+@pytest.mark.parametrize("inbox", [True, False])
+async def test_a_wrong_filter(shop, inbox):
+    (commands,), wrong = BLOCKS["A wrong filter"], "json.n < 35"
+    await shop.run(f"holdfast group update {shop.group} --where '{wrong}'")
+    await shop.publish(10)
+    await shop.work(inbox=inbox)
+    await shop.publish(10)
+    listed = await shop.run(f"holdfast changes {shop.group}")
+    if inbox:
+        await shop.undo(listed, wrong)
+        await shop.check()
+    else:
+        position = re.search(r"undo: holdfast group seek .* (position:\S+)", listed)[1]
+        await shop.follow(commands, RIGHT="none", WRONG=wrong, POSITION=position)
+        await shop.check(inbox=False, on_replay="run")
+
+
+async def test_a_reverted_set_up_file(shop, tmp_path):
+    (command,), file = BLOCKS["A reverted set-up file"], tmp_path / "bus.toml"
+    good = (
+        f'[groups."{shop.group}"]\ntopics = ["{shop.topic}"]\nordering = "key"\ndead_letter = "{shop.dead}"\n'
+    )
+    schedule = f'[schedules.yearly]\ntopic = "{shop.topic}"\nevery = "300d"\nvalue = "x"\n'
+    file.write_text(f'{good}where = "json.n < 35"\n{schedule}')
+    await shop.run("holdfast apply bus.toml")
+    await shop.work()
+    file.write_text(good)
+    assert "schedules.yearly" in await shop.follow(command)
+    await shop.run("holdfast schedule delete yearly")
+    await shop.undo(await shop.run(f"holdfast changes {shop.group}"), "-> json.n < 35")
+    await shop.check()
+
+
+async def route_wrongly(shop, wrong):
+    """Route orders by the right condition, and then by a wrong one. Return the words for the recipe."""
+    words = {"ROUTE": shop.name, "TARGET": f"{shop.name}.routed", "RIGHT": "json.n >= 20 && json.n != 45"}
+    await shop.bus.create_topic(words["TARGET"])
+    await shop.bus.set_route(
+        shop.name, shop.topic, to=words["TARGET"], where=words["RIGHT"], start="earliest"
+    )
+    await shop.bus.wait_for_route(shop.name)
+    await shop.bus.set_route(shop.name, shop.topic, to=words["TARGET"], where=wrong)
+    await shop.publish(20)
+    await shop.bus.publish(words["TARGET"], {"n": -1})
+    await shop.bus.wait_for_route(shop.name)
+    return words
+
+
+async def check_route(shop, target):
+    await shop.check()
+    await shop.bus.wait_for_route(shop.name)
+    assert sorted(await shop.stored(target)) == [-1, *(n for n in shop.published if n >= 20 and n != 45)]
+
+
+async def test_a_route_that_was_too_narrow(shop):
+    (commands,), words = BLOCKS["A route that was too narrow"], await route_wrongly(shop, "json.n >= 55")
+    await shop.follow(commands, **words)
+    await check_route(shop, words["TARGET"])
+
+
+async def test_a_route_that_was_too_wide(shop):
+    (commands,), words = BLOCKS["A route that was too wide"], await route_wrongly(shop, "json.n >= 0")
+    await shop.follow(commands, TIME=await shop.time_of(f"route:{shop.name}"), **words)
+    await check_route(shop, words["TARGET"])
+
+
+@pytest.mark.parametrize("is_handled", [False, True])
+async def test_a_backfill_that_ran_twice(shop, is_handled):
+    (command,), backfill = BLOCKS["Garbage"], range(1000, 1020)
+    await shop.send(backfill, backfill=True)
+    start = now()
+    await shop.send(backfill, backfill=True)
+    await shop.publish(10)
+    end = now()
+    if is_handled:
+        await shop.work()
+    printed = await shop.follow(command, START=start, END=end, CONDITION="has(json.backfill)")
+    shop.published += backfill
+    if is_handled:
+        assert shop.group in printed
+    await (rebuild(shop) if is_handled else shop.check())
+
+
+async def test_dead_letters_that_were_discarded(shop):
+    await shop.work(bug=reject(32, 33, 34))
+    await shop.bus.redrive_dead_letters(shop.dead, holdfast.DeadLetterFilter(key=b"32"))
+    await shop.work()
+    await shop.run(f"holdfast dead-letter discard {shop.dead}")
+    await shop.follow(BLOCKS["Dead letters"][0], SPARE=f"{shop.name}.spare", TEXT="bug")
+    await shop.check()
+
+
+async def test_dead_letters_that_were_redriven(shop):
+    redrive_later, withdraw = BLOCKS["Dead letters"]
+    await shop.work(bug=reject(32, 33, 34))
+    time = now()
+    await shop.bus.redrive_dead_letters(shop.dead)
+    await shop.publish(10)
+    await shop.follow(withdraw, TIME=time)
+    await shop.work()
+    assert set(shop.published) - set(shop.booked()) == {PARKED, 32, 33, 34}
+    await shop.follow(redrive_later, SPARE=f"{shop.name}.spare", TEXT="bug")
+    await shop.check()
+
+
+async def test_a_wrong_schedule(shop):
+    (commands,), tick = BLOCKS["A wrong schedule"], '{"n": -1}'
+    await shop.bus.set_schedule(shop.name, shop.topic, tick, every=1)
+    await eventually(lambda: shop.stored(shop.topic), lambda numbers: -1 in numbers, interval=0.1)
+    words = {"NAME": shop.name, "VALUE": shlex.quote(tick), "CRON": "0 2 29 2 *", "ZONE": "Europe/Berlin"}
+    await shop.follow(commands, TIME=await shop.time_of(f"schedule:{shop.name}"), **words)
+    assert (await shop.bus.schedule(shop.name)).timezone == "Europe/Berlin"
+    await shop.check()
+
+
+async def test_a_wrong_delay(shop):
+    (program,) = BLOCKS["A wrong delay"]
+    for n, delay in enumerate(["3000d", "3000d", "30d"]):
+        await shop.bus.publish_later(shop.topic, {"n": n}, str(n), delay=delay, headers={"a": "b"})
+    before = {it.name: (it.key, it.value, it.headers) for it in await shop.bus.delayed(shop.topic)}
+    await asyncio.to_thread(exec, fill(program, **shop.words).replace("127.0.0.1:7450", shop.endpoint), {})
+    after = await shop.bus.delayed(shop.topic)
+    assert {it.name: (it.key, it.value, it.headers) for it in after} == before
+    assert [round((it.due_at - datetime.now(UTC)) / timedelta(days=1)) for it in after] == [3, 3, 30]
+
+
+async def test_a_deleted_topic(shop):
+    client, peer = free_ports(2)
+    blocks = (
+        it.replace(":7550", f":{client}").replace(":7551", f":{peer}") for it in BLOCKS["A deleted topic"]
+    )
+    (restore, serve), copy, (withdraw,), move = (block.splitlines() for block in blocks)
+    target = f"{shop.name}.routed"
+    await shop.bus.create_topic(target)
+    await shop.bus.set_route(shop.name, shop.topic, to=target, start="earliest")
+    await shop.bus.wait_for_route(shop.name)
+    await shop.run("holdfast backup backups")
+    await a_second_later()
+    await shop.run(f"holdfast topic delete {shop.topic}")
+    await shop.run("holdfast backup backups")
+
+    before = datetime.fromisoformat(await shop.time_of(f"topic:{shop.topic}")) - timedelta(seconds=1)
+    await shop.follow(restore, BACKUPS="backups", TIME=before.isoformat())
+    command = [sys.executable, "-m", "holdfast.cli", *shlex.split(serve)[1:]]
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as broker:
+        try:
+            async with holdfast.connect(f"127.0.0.1:{client}", connect_timeout=60) as restored:
+                await restored.topic(shop.topic)
+            start = now()
+            await shop.follow("\n".join(copy), COUNT=2)
+            group, topic = [await shop.follow(line) for line in move[:2]]
+        finally:
+            broker.kill()
+    await shop.bus.wait_for_route(shop.name)
+    await shop.follow(withdraw, TARGET=target, ROUTE=shop.name, START=start)
+    assert sorted(await shop.stored(target)) == shop.published
+    floors = dict(re.findall(rf"^{shop.topic} +(\d+) +(\d+)", group, re.MULTILINE))
+    for number, first in re.findall(r"^ +(\d+) +(\d+)", topic, re.MULTILINE):
+        await shop.follow(move[2], NUMBER=number, OFFSET=int(floors[number]) - int(first))
+
+    records = [it async for it in shop.bus.replay(shop.topic)]
+    (parked,) = (it for it in records if int(it.key) == PARKED)
+    behind = [
+        int(it.key) for it in records if it.partition == parked.partition and PARKED < int(it.key) <= 30
+    ]
+    await shop.check(twice=behind)
+    shop.parks = True
+    await rebuild(shop)
