@@ -2,7 +2,7 @@
 
 Three local brokers. Records of 1 KiB go in turn to a topic without routes and to one with ten routes on a
 header, which together match 10 % of them. The time with routes includes the wait for the last copy.
-At last, the same number of records is withdrawn from a topic that two routes have copied.
+Finally, the same number of records is withdrawn from a topic that two routes have copied.
 """
 
 from __future__ import annotations

@@ -130,6 +130,9 @@ def test_times_are_append_times_and_the_end_is_exclusive(shop):
         ("a --from earliest --to latest --save -", 1, "the name of a file"),
         ("typo --from earliest --to latest --save f", 1, "typo"),
         ("'*' --from earliest --to latest --save f", 1, "*"),
+        ("holdfast.audit --from earliest --to latest --save f", 1, "holdfast.audit"),
+        ("a --from earliest --to latest --save .", 1, "the name of a file"),
+        ("a --from earliest --to latest --save ..", 1, "never overwritten"),
     ],
 )
 def test_bad_input_changes_nothing(shop, arguments, status, message):
@@ -148,6 +151,21 @@ def test_python_refuses_a_missing_end_or_file_an_empty_condition_and_a_used_resu
     with pytest.raises(InvalidArgumentError, match="dry_run"):
         shop.bus.apply_withdrawal(done, save="other")
     assert holds(shop, EVERYTHING)
+
+
+def test_a_route_that_was_too_wide_is_withdrawn_from_its_target(shop):
+    assert "5 records of b and 5 copies (5 in c)" in shop(f"{LINE.replace(' a ', ' b ')} --yes").out
+    assert [numbers(shop, topic) for topic in "abc"] == [EVERYTHING, GOOD, GOOD]
+    assert sorted(saved()) == BAD
+
+
+def test_an_import_of_the_file_is_not_taken_for_a_copy_by_a_later_withdrawal(shop):
+    shop(f"{LINE} --yes")
+    before = shop.bus.cut()
+    shop("import a --file saved")
+    shop.test.settle()
+    shop(f"withdraw a --from earliest --to {before} --save others --yes")
+    assert holds(shop, BAD)
 
 
 def test_dead_letters_and_redriven_copies_go_and_are_not_saved(shop):
@@ -215,8 +233,9 @@ def test_the_result_names_the_groups_that_had_passed_records(shop):
             raise holdfast.ParkRecord
 
     shop.test.settle()
-    assert "group done has already passed up to 5" in shop(f"{LINE} --dry-run").err
-    assert shop.bus.withdraw("a", **ALL, where="json.bad", save="saved").passed == {"done": 5, "parking": 5}
+    assert shop.bus.withdraw("a", **ALL, where="json.bad", dry_run=True).passed == {"done": 5, "parking": 5}
+    _, result = shop(f"{LINE} --yes").err.split("this withdraws")
+    assert "group done has already passed up to 5" in result
 
 
 @pytest.mark.parametrize(

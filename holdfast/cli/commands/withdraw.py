@@ -115,7 +115,9 @@ def withdraw(
                 "repeat this command"
             )
         raise
-    news = (line for line in _cautions(done) if line not in told)
+    # The result repeats the groups, because the user must still repair what they did.
+    repeated = set(_groups(done))
+    news = (line for line in _cautions(done) if line in repeated or line not in told)
     return _result(done, f"withdrew {_numbers(done)}", news, _afterwards(done))
 
 
@@ -140,10 +142,14 @@ def _cautions(found: Withdrawal) -> Iterator[str]:
         yield f"any copies in {name} stay, because {reason}"
     if found.hidden_topics:
         yield f"any copies stay in {counted(found.hidden_topics, 'topic')} for which you have no grant"
-    for group, count in found.passed.items():
-        yield f"group {group} has already passed up to {count:,} of the records; what it did with them stays"
+    yield from _groups(found)
     for warning in found.warnings:
         yield f"warning: {warning}"
+
+
+def _groups(found: Withdrawal) -> Iterator[str]:
+    for group, count in found.passed.items():
+        yield f"group {group} has already passed up to {count:,} of the records; what it did with them stays"
 
 
 def _afterwards(done: Withdrawal) -> Iterator[str]:
@@ -160,6 +166,6 @@ def _if_empty(preview: Withdrawal, save: Path | None) -> Iterator[str]:
         yield f"warning: {warning}"
     if save is not None and os.path.lexists(save):
         yield (
-            f"{save} is unchanged. If an interrupted withdrawal wrote it, keep it: that withdrawal has "
-            "removed the records, and the brokers remove any remaining copies by themselves"
+            f"{save} is unchanged. If an interrupted withdrawal wrote it, keep it. If `holdfast changes` "
+            "lists that withdrawal, the brokers finish it by themselves"
         )
