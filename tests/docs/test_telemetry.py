@@ -33,6 +33,7 @@ QUIET = {
     'holdfast_cluster_voters{instance="n1"}': "1x480",
     'holdfast_leader{instance="n1"}': "1x480",
     'holdfast_leader{instance="n2"}': "0x480",
+    'holdfast_raft_term{instance="n1"}': "1x480",
     'holdfast_has_leader{instance="n1"}': "1x480",
     'holdfast_has_leader{instance="n2"}': "1x480",
     'holdfast_leader_changes_total{instance="n1"}': "1x480",
@@ -87,9 +88,9 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "a broker is down": ({'up{job="holdfast",instance="n1"}': "0x480"}, {"HoldfastBrokerDown"}),
     "no majority": (
         {
-            'holdfast_leader{instance="n1"}': "0x480",
-            'holdfast_has_leader{instance="n1"}': "0x480",
-            'holdfast_has_leader{instance="n2"}': "0x480",
+            'holdfast_leader{instance="n1"}': "1x460 0x20",
+            'holdfast_has_leader{instance="n1"}': "1x460 0x20",
+            'holdfast_has_leader{instance="n2"}': "1x460 0x20",
         },
         {"HoldfastNoLeader"},
     ),

@@ -40,17 +40,30 @@ def firing(scrapes, folder, more_rules=()):
         scrapes: the values by series, one dictionary for every 15 seconds.
         more_rules: the files of an operator's own rules.
     """
+    found = {}
+    for seconds, alerts in firing_labels(scrapes, folder, [*more_rules, RULES]).items():
+        for name in {labels["alertname"].removeprefix("Holdfast") for labels in alerts}:
+            found.setdefault(name, []).append(seconds)
+    return found
+
+
+def firing_labels(scrapes, folder, files, *, scrape_s=STEP_S, evaluation_s=STEP_S):
+    """Return the labels of the alerts that fire, by the time of each evaluation at which some do."""
     series = [
         {"series": name, "values": " ".join(f"{it[name]:f}" if name in it else "stale" for it in scrapes)}
         for name in sorted(set().union(*scrapes))
     ]
     # promtool only compares, so the test expects no alert, and reads the alerts from the complaints.
-    expression = 'count by (alertname) (ALERTS{alertstate="firing"})'
-    asked = [{"expr": expression, "eval_time": f"{at * STEP_S}s"} for at in range(len(scrapes))]
-    test = {"interval": f"{STEP_S}s", "input_series": series, "promql_expr_test": asked}
-    files = [str(each) for each in (*more_rules, RULES)]
+    times = range(0, (len(scrapes) - 1) * scrape_s + 1, evaluation_s)
+    asked = [{"expr": 'ALERTS{alertstate="firing"}', "eval_time": f"{at}s"} for at in times]
+    test = {"interval": f"{scrape_s}s", "input_series": series, "promql_expr_test": asked}
+    content = {
+        "rule_files": list(map(str, files)),
+        "evaluation_interval": f"{evaluation_s}s",
+        "tests": [test],
+    }
     path = folder / "promtool.yml"
-    path.write_text(json.dumps({"rule_files": files, "evaluation_interval": f"{STEP_S}s", "tests": [test]}))
+    path.write_text(json.dumps(content))
     done = subprocess.run(
         ["promtool", "test", "rules", path], capture_output=True, text=True, timeout=120, check=False
     )
@@ -59,7 +72,6 @@ def firing(scrapes, folder, more_rules=()):
         seconds = sum(
             int(n) * {"h": 3600, "m": 60, "s": 1}[unit] for n, unit in re.findall(r"(\d+)(.)", time)
         )
-        for name in re.findall(r'alertname="Holdfast(\w+)"', got):
-            found.setdefault(name, []).append(seconds)
+        found[seconds] = [dict(re.findall(r'(\w+)="(.*?)"', each)) for each in re.findall(r"{.*?}", got)]
     assert found or done.returncode == 0, done.stdout + done.stderr
     return found

@@ -4,19 +4,41 @@ kind: PrometheusRule
 metadata:
   name: holdfast
 spec:
-  # Alert rules for one Holdfast cluster, scraped as the job "holdfast". Adjust the thresholds to your load.
+  # Alert rules for Holdfast, scraped as the job "holdfast" at least once a minute. Adjust the thresholds to your load.
+  # Every rule keeps the label "namespace", by which the Prometheus Operator routes alerts. The label may be absent.
   # Each alert has a finding of `holdfast doctor`. Its runbook_url is a path in Holdfast's repository.
   groups:
     - name: holdfast
       rules:
+        # This series exists while a cluster has no leader, and for the first three minutes of a new leader.
+        - record: holdfast:electing
+          expr: >-
+            group by (namespace) (last_over_time(up{job="holdfast"}[1d])) unless on (namespace) holdfast_leader == 1
+            or group by (namespace) (holdfast_leader == 1 unless holdfast_raft_term == holdfast_raft_term offset 3m)
+
+        # Only the leader exports most series, so an election would resolve their alerts. Such an alert therefore
+        # ends with "or holdfast:held_alerts", which keeps it open, with the value 0, if it was already firing.
+        # A new leader also times running calls afresh, so a call that hangs looks healthy for some minutes.
+        # The last two parts hold the alerts about such calls until the group moves on, or the call is stuck again.
+        - record: holdfast:held_alerts
+          expr: >-
+            0 * ALERTS{alertname=~"Holdfast.+", alertstate="firing"} and on (namespace) holdfast:electing
+            or holdfast:held_alerts{alertname="HoldfastGroupStandsStill"}
+            and on (namespace, group) holdfast_group_running > 0
+            unless on (namespace, group) holdfast_settle_acks_total > holdfast_settle_acks_total offset 1m
+            or holdfast:held_alerts{alertname="HoldfastKeyStuck"}
+            and on (namespace, group, topic) (
+              holdfast_group_running > 0 and deriv(holdfast_group_lag_seconds[3m]) > 0.95 unless holdfast_group_stuck > 0
+            )
+
         # Service discovery drops a broker that has no address, so the rule also counts the targets that vote.
         # The range bridges a rolling restart, during which some broker is always missing.
         - alert: HoldfastBrokerDown
           expr: >-
             up{job="holdfast"} == 0
-            or count(
-              max_over_time(up{job="holdfast"}[2m]) unless on (instance) last_over_time(holdfast_voter[2m]) == 0
-            ) < max(holdfast_cluster_voters)
+            or count by (namespace) (
+              max_over_time(up{job="holdfast"}[2m]) unless on (namespace, instance) last_over_time(holdfast_voter[2m]) == 0
+            ) < max by (namespace) (holdfast_cluster_voters)
           for: 1m
           labels: {severity: warning}
           annotations:
@@ -26,9 +48,11 @@ spec:
 
         # The rule asks all brokers, because the leader may work although Prometheus does not scrape it.
         - alert: HoldfastNoLeader
-          expr: max(holdfast_has_leader) < 1 or absent(holdfast_has_leader)
+          expr: >-
+            holdfast:electing unless on (namespace) holdfast_has_leader == 1
+            or on () absent(holdfast_has_leader)
           # Wait for two scrapes, because a single scrape can fall into a start or an election.
-          for: 30s
+          for: 1m
           labels: {severity: critical}
           annotations:
             summary: 'The cluster has no leader, so no records are published or delivered'
@@ -36,7 +60,9 @@ spec:
             runbook_url: docs/operate/on-call.md#holdfastnoleader
 
         - alert: HoldfastBrokerCutOff
-          expr: holdfast_has_leader == 0 and on () max(holdfast_leader) == 1
+          expr: >-
+            holdfast_has_leader == 0 and on (namespace) holdfast_leader == 1
+            or holdfast_has_leader == 0 and on (namespace, instance) holdfast:held_alerts{alertname="HoldfastBrokerCutOff"}
           for: 1m
           labels: {severity: warning}
           annotations:
@@ -46,7 +72,9 @@ spec:
 
         # A rolling restart may change the leader once for each broker.
         - alert: HoldfastLeaderChanges
-          expr: round(max(increase(holdfast_leader_changes_total[10m]))) > clamp_min(max(holdfast_cluster_voters), 3)
+          expr: >-
+            round(max by (namespace) (increase(holdfast_leader_changes_total[10m])))
+            > clamp_min(max by (namespace) (holdfast_cluster_voters), 3)
           labels: {severity: warning}
           annotations:
             summary: 'The leader has changed {{ $value | printf "%.0f" }} times in 10 minutes'
@@ -54,37 +82,45 @@ spec:
             runbook_url: docs/operate/on-call.md#holdfastleaderchanges
 
         - alert: HoldfastFollowerBehind
-          expr: max by (peer) (holdfast_follower_lag) > 10000
+          expr: >-
+            max by (namespace, peer) (holdfast_follower_lag) > 10000
+            or max by (namespace, peer) (holdfast:held_alerts{alertname="HoldfastFollowerBehind"})
           for: 2m
           labels: {severity: warning}
           annotations:
-            summary: 'Broker {{ $labels.peer }} is {{ $value | printf "%.0f" }} log entries behind the leader'
+            summary: 'Broker {{ $labels.peer }} is {{ with $value }}{{ . | printf "%.0f" }} log entries {{ end }}behind the leader'
             description: 'The broker is down, is catching up, or has a slow disk or network.'
             runbook_url: docs/operate/on-call.md#holdfastfollowerbehind
 
         - alert: HoldfastStandbyBehind
-          expr: max by (peer) (holdfast_standby_lag_seconds) > 30
+          expr: >-
+            max by (namespace, peer) (holdfast_standby_lag_seconds) > 30
+            or max by (namespace, peer) (holdfast:held_alerts{alertname="HoldfastStandbyBehind"})
           for: 1m
           labels: {severity: warning}
           annotations:
-            summary: 'Standby {{ $labels.peer }} is {{ $value | humanizeDuration }} behind the leader'
+            summary: 'Standby {{ $labels.peer }} is {{ with $value }}{{ . | humanizeDuration }} {{ end }}behind the leader'
             description: 'A loss of the active site would lose the records of that time. Check the standby and the network between the sites.'
             runbook_url: docs/operate/on-call.md#holdfaststandbybehind
 
         # The range is shorter than the wait, so a single failed request raises no alert.
+        # The alert names no broker, because failing uploads move with the leader.
         - alert: HoldfastArchiveFails
           expr: >-
-            max by (instance) (holdfast_archive_failing == 1
+            max by (namespace) (holdfast_archive_failing == 1
             or increase(holdfast_archive_requests_total{outcome="failed"}[4m]) > 0)
+            or max by (namespace) (holdfast:held_alerts{alertname="HoldfastArchiveFails"})
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: 'Broker {{ $labels.instance }} cannot use the archive'
-            description: 'Old records stay on the disks, or their readers wait. For the cause, run: holdfast archive status'
+            summary: 'A broker cannot use the archive'
+            description: 'Old records stay on the disks, or their readers wait. For the broker and the cause, run: holdfast doctor'
             runbook_url: docs/operate/on-call.md#holdfastarchivefails
 
         - alert: HoldfastArchiveDamaged
-          expr: max(holdfast_archive_damaged_objects) > 0
+          expr: >-
+            max by (namespace) (holdfast_archive_damaged_objects) > 0
+            or max by (namespace) (holdfast:held_alerts{alertname="HoldfastArchiveDamaged"})
           labels: {severity: critical}
           annotations:
             summary: 'Objects of the archive are missing or damaged'
@@ -92,17 +128,21 @@ spec:
             runbook_url: docs/operate/on-call.md#holdfastarchivedamaged
 
         - alert: HoldfastArchiveBehind
-          expr: max by (topic) (holdfast_archive_lag_seconds) > 7200
+          expr: >-
+            max by (namespace, topic) (holdfast_archive_lag_seconds) > 7200
+            or max by (namespace, topic) (holdfast:held_alerts{alertname="HoldfastArchiveBehind"})
           for: 15m
           labels: {severity: warning}
           annotations:
-            summary: 'Records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for the archive'
+            summary: 'Records of {{ $labels.topic }} have waited {{ with $value }}{{ . | humanizeDuration }} {{ end }}for the archive'
             description: 'Old records stay on the disks of the brokers. If the waiting bytes do not fall, check the store. Run: holdfast archive status'
             runbook_url: docs/operate/on-call.md#holdfastarchivebehind
 
         # The range bridges a change of leader. An erase may wait five minutes for an interrupted upload.
         - alert: HoldfastEraseStuck
-          expr: max(max_over_time(holdfast_erase_waiting[3m])) > 0
+          expr: >-
+            max by (namespace) (max_over_time(holdfast_erase_waiting[3m])) > 0
+            or max by (namespace) (holdfast:held_alerts{alertname="HoldfastEraseStuck"})
           for: 15m
           labels: {severity: warning}
           annotations:
@@ -112,7 +152,7 @@ spec:
 
         # The range remembers a backup that restarted brokers have forgotten. The alert ends after a week.
         - alert: HoldfastBackupStopped
-          expr: time() - max(max_over_time(holdfast_backup_last_timestamp_seconds[7d])) > 26 * 3600 < 7 * 86400
+          expr: time() - max by (namespace) (max_over_time(holdfast_backup_last_timestamp_seconds[7d])) > 26 * 3600 < 7 * 86400
           labels: {severity: warning}
           annotations:
             summary: 'The last backup was stored {{ $value | humanizeDuration }} ago'
@@ -120,15 +160,19 @@ spec:
             runbook_url: docs/operate/on-call.md#holdfastbackupstopped
 
         - alert: HoldfastCertificateExpires
-          expr: min by (holder) (holdfast_certificate_remaining_seconds) < 14 * 86400
+          expr: >-
+            min by (namespace, holder) (holdfast_certificate_remaining_seconds) < 14 * 86400
+            or max by (namespace, holder) (holdfast:held_alerts{alertname="HoldfastCertificateExpires"})
           labels: {severity: warning}
           annotations:
-            summary: 'The certificate of a {{ $labels.holder }} expires in {{ $value | humanizeDuration }}'
+            summary: 'The certificate of a {{ $labels.holder }} expires {{ with $value }}in {{ . | humanizeDuration }}{{ else }}soon{{ end }}'
             description: 'Renew it, or connections will fail. To see whose it is, run as an administrator: holdfast doctor'
             runbook_url: docs/operate/on-call.md#holdfastcertificateexpires
 
         - alert: HoldfastStorageFull
-          expr: holdfast_storage_writable == 0
+          expr: >-
+            min by (namespace) (holdfast_storage_writable) == 0
+            or max by (namespace) (holdfast:held_alerts{alertname="HoldfastStorageFull"})
           labels: {severity: critical}
           annotations:
             summary: 'Publishes are refused because the storage is full'
@@ -148,7 +192,9 @@ spec:
             runbook_url: docs/operate/on-call.md#holdfaststoragenearlyfull
 
         - alert: HoldfastPublishRefused
-          expr: sum by (reason) (rate(holdfast_rejections_total{call="publish"}[5m])) > 0.1
+          expr: >-
+            sum by (namespace, reason) (rate(holdfast_rejections_total{call="publish"}[5m])) > 0.1
+            or max by (namespace, reason) (holdfast:held_alerts{alertname="HoldfastPublishRefused"})
           for: 1m
           labels: {severity: warning}
           annotations:
@@ -157,16 +203,20 @@ spec:
             runbook_url: docs/operate/on-call.md#holdfastpublishrefused
 
         - alert: HoldfastPublishSlow
-          expr: histogram_quantile(0.99, sum by (le) (rate(holdfast_publish_duration_seconds_bucket[5m]))) > 0.5
+          expr: >-
+            histogram_quantile(0.99, sum by (namespace, le) (rate(holdfast_publish_duration_seconds_bucket[5m]))) > 0.5
+            or max by (namespace) (holdfast:held_alerts{alertname="HoldfastPublishSlow"})
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: 'The slowest 1 % of publishes take longer than {{ $value | humanizeDuration }}'
+            summary: 'The slowest 1 % of publishes take {{ with $value }}longer than {{ . | humanizeDuration }}{{ else }}too long{{ end }}'
             description: 'Move other work off the disks and processors of the brokers, and check the network between them.'
             runbook_url: docs/operate/on-call.md#holdfastpublishslow
 
         - alert: HoldfastBacklogFull
-          expr: holdfast_topic_backlog_used >= 1
+          expr: >-
+            max by (namespace, group, topic) (holdfast_topic_backlog_used) >= 1
+            or max by (namespace, group, topic) (holdfast:held_alerts{alertname="HoldfastBacklogFull"})
           for: 1m
           labels: {severity: critical}
           annotations:
@@ -179,46 +229,56 @@ spec:
         # holdfast:group_allowed_delay_seconds, as docs/operate/monitoring.md shows.
         - record: holdfast:group_overdue_seconds
           expr: >-
-            max by (group, topic) (holdfast_group_overdue_seconds or holdfast_group_lag_seconds)
-            unless max by (group, topic) (holdfast_group_overdue_seconds or holdfast_group_lag_seconds)
+            max by (namespace, group, topic) (holdfast_group_overdue_seconds or holdfast_group_lag_seconds)
+            unless max by (namespace, group, topic) (holdfast_group_overdue_seconds or holdfast_group_lag_seconds)
             < on (group) group_left max by (group) (holdfast:group_allowed_delay_seconds)
 
         # A group that is polled with Receive has no members, so the rule spares one whose records run, settle or are stuck.
+        # A counter is compared with its former value, because a rate over a minute needs two scrapes in that minute.
+        # The counter of a new leader has no former value, and proves nothing yet.
         - alert: HoldfastGroupWithoutMembers
           expr: >-
-            max by (group) (holdfast:group_overdue_seconds) > 60
-            and on (group) holdfast_group_members == 0
-            unless on (group) holdfast_group_running > 0
-            unless on (group) rate(holdfast_settle_acks_total[1m]) > 0
-            unless on (group) rate(holdfast_settle_nacks_total[1m]) > 0
-            unless on (group) (holdfast_group_stuck > 0 unless on (group) max_over_time(holdfast_group_members[1d]) > 0)
+            max by (namespace, group) (holdfast:group_overdue_seconds) > 60
+            and on (namespace, group) holdfast_group_members == 0
+            unless on (namespace, group) holdfast_group_running > 0
+            unless on (namespace, group) (holdfast_settle_acks_total unless holdfast_settle_acks_total == holdfast_settle_acks_total offset 1m)
+            unless on (namespace, group) holdfast_settle_nacks_total > holdfast_settle_nacks_total offset 1m
+            unless on (namespace, group) (
+              holdfast_group_stuck > 0 unless on (namespace, group) max_over_time(holdfast_group_members[1d]) > 0
+            )
+            or max by (namespace, group) (holdfast:held_alerts{alertname="HoldfastGroupWithoutMembers"})
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: 'Group {{ $labels.group }} has no members, and a record has waited for {{ $value | humanizeDuration }}'
+            summary: 'Group {{ $labels.group }} has no members{{ with $value }}, and a record has waited for {{ . | humanizeDuration }}{{ end }}'
             description: 'Start the workers of the group, or delete the group if nobody needs it. If a cron job polls it, allow it a delay.'
             runbook_url: docs/operate/on-call.md#holdfastgroupwithoutmembers
 
         # A few records behind a stuck key are no reason to wake anybody.
         - alert: HoldfastGroupStandsStill
           expr: >-
-            max by (group) (holdfast:group_overdue_seconds) > 60
-            unless on (group) holdfast_group_running > 0
-            unless on (group) rate(holdfast_settle_acks_total[2m]) > 0
-            unless on (group) ALERTS{alertname="HoldfastGroupWithoutMembers"}
-            unless on (group) (holdfast_group_stuck > 0 and on (group) sum by (group) (holdfast_group_lag) < 100)
+            max by (namespace, group) (holdfast:group_overdue_seconds) > 60
+            unless on (namespace, group) holdfast_group_running > 0
+            unless on (namespace, group) (holdfast_settle_acks_total unless holdfast_settle_acks_total == holdfast_settle_acks_total offset 2m)
+            unless on (namespace, group) ALERTS{alertname="HoldfastGroupWithoutMembers"}
+            unless on (namespace, group) (
+              holdfast_group_stuck > 0
+              and on (namespace, group) sum by (namespace, group) (max by (namespace, group, topic, partition) (holdfast_group_lag)) < 100
+            )
+            or max by (namespace, group) (holdfast:held_alerts{alertname="HoldfastGroupStandsStill"})
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: 'Group {{ $labels.group }} makes no progress, and a record has waited for {{ $value | humanizeDuration }}'
+            summary: 'Group {{ $labels.group }} makes no progress{{ with $value }}, and a record has waited for {{ . | humanizeDuration }}{{ end }}'
             description: 'No worker runs or settles its records. For the cause, run: holdfast group describe {{ $labels.group }}'
             runbook_url: docs/operate/on-call.md#holdfastgroupstandsstill
 
-        # The range bridges the attempts of a failing record, and a change of leader.
+        # The range bridges the attempts of a failing record. With a scrape every minute, it can be empty.
         - alert: HoldfastKeyStuck
           expr: >-
-            max by (group, topic) (max_over_time(holdfast_group_stuck[1m])) > 0
-            unless on (group) ALERTS{alertname="HoldfastGroupWithoutMembers", alertstate="firing"}
+            max by (namespace, group, topic) (max_over_time(holdfast_group_stuck[1m]) or holdfast_group_stuck) > 0
+            unless on (namespace, group) ALERTS{alertname="HoldfastGroupWithoutMembers", alertstate="firing"}
+            or max by (namespace, group, topic) (holdfast:held_alerts{alertname="HoldfastKeyStuck"})
           for: 3m
           labels: {severity: warning}
           annotations:
@@ -230,39 +290,46 @@ spec:
         - alert: HoldfastGroupLate
           expr: >-
             holdfast:group_overdue_seconds > 300
-            unless on (group) ALERTS{alertname=~"HoldfastGroupWithoutMembers|HoldfastGroupStandsStill", alertstate="firing"}
-            unless on (group, topic) ALERTS{alertname="HoldfastKeyStuck", alertstate="firing"}
+            unless on (namespace, group) ALERTS{alertname=~"HoldfastGroupWithoutMembers|HoldfastGroupStandsStill", alertstate="firing"}
+            unless on (namespace, group, topic) ALERTS{alertname="HoldfastKeyStuck", alertstate="firing"}
+            or max by (namespace, group, topic) (holdfast:held_alerts{alertname="HoldfastGroupLate"})
           for: 4m
           labels: {severity: warning}
           annotations:
-            summary: 'Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in topic {{ $labels.topic }}'
+            summary: 'Group {{ $labels.group }} is {{ with $value }}{{ . | humanizeDuration }} {{ end }}behind in topic {{ $labels.topic }}'
             description: 'To see what its records wait for, and whether more workers would help, run: holdfast group describe {{ $labels.group }}'
             runbook_url: docs/operate/on-call.md#holdfastgrouplate
 
         - alert: HoldfastTimersOverdue
-          expr: max by (topic) (holdfast_timers_overdue_seconds) > 60
+          expr: >-
+            max by (namespace, topic) (holdfast_timers_overdue_seconds) > 60
+            or max by (namespace, topic) (holdfast:held_alerts{alertname="HoldfastTimersOverdue"})
           for: 1m
           labels: {severity: warning}
           annotations:
-            summary: 'Delayed or scheduled records of topic {{ $labels.topic }} are {{ $value | humanizeDuration }} late'
+            summary: 'Delayed or scheduled records of topic {{ $labels.topic }} are {{ with $value }}{{ . | humanizeDuration }} {{ end }}late'
             description: 'The log of the leader has the cause. Free space, or let a group at its backlog limit catch up.'
             runbook_url: docs/operate/on-call.md#holdfasttimersoverdue
 
         - alert: HoldfastDelayedNearlyFull
-          expr: sum(max by (topic) (holdfast_timers_waiting)) > 800000
+          expr: >-
+            sum by (namespace) (max by (namespace, topic) (holdfast_timers_waiting)) > 800000
+            or max by (namespace) (holdfast:held_alerts{alertname="HoldfastDelayedNearlyFull"})
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: 'The cluster holds {{ $value }} delayed records; its limit is 1,000,000'
+            summary: 'The cluster holds {{ or $value "many" }} delayed records; its limit is 1,000,000'
             description: 'At the limit, further delayed records are refused. Cancel those that you do not need.'
             runbook_url: docs/operate/on-call.md#holdfastdelayednearlyfull
 
         - alert: HoldfastLimitNearlyReached
-          expr: max by (limit) (holdfast_limit_used) >= 0.8
+          expr: >-
+            max by (namespace, limit) (holdfast_limit_used) >= 0.8
+            or max by (namespace, limit) (holdfast:held_alerts{alertname="HoldfastLimitNearlyReached"})
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: 'The cluster uses {{ $value | humanizePercentage }} of its limit of {{ $labels.limit }}'
+            summary: 'The cluster uses {{ with $value }}{{ . | humanizePercentage }}{{ else }}most{{ end }} of its limit of {{ $labels.limit }}'
             description: 'At the limit, the cluster refuses to add more. For the remedy, run: holdfast doctor'
             runbook_url: docs/operate/on-call.md#holdfastlimitnearlyreached
 
@@ -270,12 +337,13 @@ spec:
         # The range is shorter than the wait, so failures that have ended raise no alert.
         - alert: HoldfastRetryStorm
           expr: >-
-            sum by (group) (
-              rate(holdfast_settle_nacks_total[2m]) - rate(holdfast_settle_postponed_total[2m])
-              or rate(holdfast_settle_nacks_total[2m])
+            sum by (namespace, group) (
+              rate(holdfast_settle_nacks_total[3m]) - rate(holdfast_settle_postponed_total[3m])
+              or rate(holdfast_settle_nacks_total[3m])
             )
-            > 0.2 * clamp_min(sum by (group) (rate(holdfast_deliver_records_total[2m])), 20 / 120)
-          for: 5m
+            > 0.2 * clamp_min(sum by (namespace, group) (rate(holdfast_deliver_records_total[3m])), 20 / 180)
+            or max by (namespace, group) (holdfast:held_alerts{alertname="HoldfastRetryStorm"})
+          for: 6m
           labels: {severity: warning}
           annotations:
             summary: 'More than 20 % of the attempts in group {{ $labels.group }} fail'
@@ -285,9 +353,9 @@ spec:
         - alert: HoldfastDeadLetters
           # The counter of a group that fails before its first scrape begins above 0, and shows no increase.
           expr: >-
-            sum by (group) (increase(holdfast_dead_letters_total[5m])) > 0
-            or sum by (group) (
-              holdfast_dead_letters_total unless max_over_time(holdfast_dead_letters_total[1h] offset 5m)
+            sum by (namespace, group) (increase(holdfast_dead_letters_total[5m])) > 0
+            or sum by (namespace, group) (
+              max_over_time(holdfast_dead_letters_total[5m]) unless max_over_time(holdfast_dead_letters_total[1h] offset 5m)
             ) > 0
           labels: {severity: warning}
           annotations:
@@ -298,9 +366,10 @@ spec:
         - alert: HoldfastRecordsLostToRetention
           # The counter appears with the first loss, above 0, and then shows no increase.
           expr: >-
-            sum by (group, topic) (increase(holdfast_retention_unhandled_total[15m])) > 0
-            or sum by (group, topic) (
-              holdfast_retention_unhandled_total unless max_over_time(holdfast_retention_unhandled_total[1h] offset 15m)
+            sum by (namespace, group, topic) (increase(holdfast_retention_unhandled_total[15m])) > 0
+            or sum by (namespace, group, topic) (
+              max_over_time(holdfast_retention_unhandled_total[15m])
+              unless max_over_time(holdfast_retention_unhandled_total[1h] offset 15m)
             ) > 0
           labels: {severity: critical}
           annotations:
@@ -310,16 +379,18 @@ spec:
 
         - alert: HoldfastDeadLettersWait
           # A new leader reports this gauge after a short gap, which must not restart the one-day wait.
-          expr: max by (topic) (max_over_time(holdfast_dead_letters_waiting[10m])) > 0
+          expr: >-
+            max by (namespace, topic) (max_over_time(holdfast_dead_letters_waiting[10m])) > 0
+            or max by (namespace, topic) (holdfast:held_alerts{alertname="HoldfastDeadLettersWait"})
           for: 1d
           labels: {severity: info}
           annotations:
-            summary: '{{ $value }} dead letters have waited in {{ $labels.topic }} for a day'
+            summary: '{{ or $value "Some" }} dead letters have waited in {{ $labels.topic }} for a day'
             description: 'Redrive or discard the dead letters.'
             runbook_url: docs/operate/on-call.md#holdfastdeadletterswait
 
         - alert: HoldfastDamagedRows
-          expr: sum by (instance) (holdfast_storage_damage_found_total) > 0
+          expr: sum by (namespace, instance) (holdfast_storage_damage_found_total) > 0
           labels: {severity: warning}
           annotations:
             summary: 'Broker {{ $labels.instance }} has found {{ $value }} damaged rows on its disk'
@@ -358,10 +429,11 @@ spec:
         # The series begins with the first failures, which increase() does not see.
         - alert: HoldfastFilterFails
           expr: >-
-            sum by (group) (
-            increase(holdfast_group_skipped_total{reason="filter_error"}[15m]) > 0
-            or (holdfast_group_skipped_total{reason="filter_error"} > 0
-            unless holdfast_group_skipped_total{reason="filter_error"} offset 15m))
+            sum by (namespace, group) (
+              increase(holdfast_group_skipped_total{reason="filter_error"}[15m]) > 0
+              or max_over_time(holdfast_group_skipped_total{reason="filter_error"}[15m]) > 0
+              unless max_over_time(holdfast_group_skipped_total{reason="filter_error"}[1h] offset 15m)
+            )
           labels: {severity: warning}
           annotations:
             summary: 'The filter of group {{ $labels.group }} failed on about {{ $value | humanize }} records, which were not delivered'
@@ -371,11 +443,13 @@ spec:
         # A broker keeps an old report after its relay has moved to another broker, so the lowest age counts.
         # The series without a topic comes from the relay's own process.
         - alert: HoldfastOutboxLate
-          expr: max by (table) (min without (instance) (holdfast_outbox_oldest_row_seconds)) > 300
+          expr: >-
+            max by (namespace, table) (min by (namespace, job, table, topic) (holdfast_outbox_oldest_row_seconds)) > 300
+            or max by (namespace, table) (holdfast:held_alerts{alertname="HoldfastOutboxLate"})
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: 'A row of outbox {{ $labels.table }} has not been published for {{ $value | humanizeDuration }}'
+            summary: 'A row of outbox {{ $labels.table }} has not been published{{ with $value }} for {{ . | humanizeDuration }}{{ end }}'
             description: 'Run holdfast doctor, and read the log of the relay.'
             runbook_url: docs/operate/on-call.md#holdfastoutboxlate
 
@@ -383,11 +457,12 @@ spec:
         # remembers a relay that restarted brokers have forgotten. The alert ends after a day.
         - alert: HoldfastRelayMissing
           expr: >-
-            (count by (job, table) (last_over_time(holdfast_outbox_oldest_row_seconds{topic=""}[1d]))
-            unless count by (job, table) (holdfast_outbox_oldest_row_seconds{topic=""}))
-            or on (table) min by (table) (holdfast_outbox_unread_seconds) > 60
-            or on (table) (min by (table) (min_over_time(holdfast_outbox_unread_seconds[1d])) < 60
-            unless on (table) holdfast_outbox_unread_seconds and on () holdfast_leader == 1)
+            (count by (namespace, job, table) (last_over_time(holdfast_outbox_oldest_row_seconds{topic=""}[1d]))
+            unless count by (namespace, job, table) (holdfast_outbox_oldest_row_seconds{topic=""}))
+            or on (namespace, table) min by (namespace, table) (holdfast_outbox_unread_seconds) > 60
+            or on (namespace, table) (min by (namespace, table) (min_over_time(holdfast_outbox_unread_seconds[1d])) < 60
+            unless on (namespace, table) holdfast_outbox_unread_seconds and on (namespace) holdfast_leader == 1)
+            or max by (namespace, job, table) (holdfast:held_alerts{alertname="HoldfastRelayMissing"})
           for: 5m
           labels: {severity: critical}
           annotations:
@@ -396,7 +471,9 @@ spec:
             runbook_url: docs/operate/on-call.md#holdfastrelaymissing
 
         - alert: HoldfastRouteWaits
-          expr: max by (route) (holdfast_route_waiting) == 1
+          expr: >-
+            max by (namespace, route) (holdfast_route_waiting) == 1
+            or max by (namespace, route) (holdfast:held_alerts{alertname="HoldfastRouteWaits"})
           for: 5m
           labels: {severity: warning}
           annotations:
@@ -407,9 +484,10 @@ spec:
         # The counts are replicated, and each leader shows them under its own instance.
         - alert: HoldfastRouteErrors
           expr: >-
-            max by (route) (holdfast_route_errors_total) > 0
-            unless max by (route) (holdfast_route_errors_total)
-            == max by (route) (max_over_time(holdfast_route_errors_total[5m] offset 10m))
+            max by (namespace, route) (holdfast_route_errors_total) > 0
+            unless max by (namespace, route) (holdfast_route_errors_total)
+            == max by (namespace, route) (max_over_time(holdfast_route_errors_total[5m] offset 10m))
+            or max by (namespace, route) (holdfast:held_alerts{alertname="HoldfastRouteErrors"})
           labels: {severity: warning}
           annotations:
             summary: 'Route {{ $labels.route }} could not copy some records'
@@ -418,9 +496,10 @@ spec:
 
         - alert: HoldfastRouteMissed
           expr: >-
-            max by (route) (holdfast_route_missed_total) > 0
-            unless max by (route) (holdfast_route_missed_total)
-            == max by (route) (max_over_time(holdfast_route_missed_total[5m] offset 10m))
+            max by (namespace, route) (holdfast_route_missed_total) > 0
+            unless max by (namespace, route) (holdfast_route_missed_total)
+            == max by (namespace, route) (max_over_time(holdfast_route_missed_total[5m] offset 10m))
+            or max by (namespace, route) (holdfast:held_alerts{alertname="HoldfastRouteMissed"})
           labels: {severity: critical}
           annotations:
             summary: 'Retention removed records before route {{ $labels.route }} read them'
@@ -428,7 +507,9 @@ spec:
             runbook_url: docs/operate/on-call.md#holdfastroutemissed
 
         - alert: HoldfastReplayWaits
-          expr: max by (replay, group) (holdfast_named_replay_waiting) == 1
+          expr: >-
+            max by (namespace, replay, group) (holdfast_named_replay_waiting) == 1
+            or max by (namespace, replay, group) (holdfast:held_alerts{alertname="HoldfastReplayWaits"})
           for: 5m
           labels: {severity: warning}
           annotations:
@@ -438,7 +519,9 @@ spec:
 
         # The alert ends when the replay is cancelled.
         - alert: HoldfastReplayMissed
-          expr: max by (replay, group) (holdfast_named_replay_missed) > 0
+          expr: >-
+            max by (namespace, replay, group) (holdfast_named_replay_missed) > 0
+            or max by (namespace, replay, group) (holdfast:held_alerts{alertname="HoldfastReplayMissed"})
           labels: {severity: warning}
           annotations:
             summary: 'Retention removed records before replay {{ $labels.replay }} delivered them'

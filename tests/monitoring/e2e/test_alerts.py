@@ -115,7 +115,7 @@ async def test_a_lost_majority(watched: Watched, tmp_path: Path) -> None:
     await watched.stays(10, some("holdfast_leader", 1))
     for node in ("n1", "n2"):
         watched.cluster.brokers[node].kill()
-    await watched.stays(1, some("holdfast_has_leader", 0, "n3"))
+    await watched.stays(1.5, some("holdfast_has_leader", 0, "n3"))
     watched.expect("HoldfastNoLeader", tmp_path)
 
 

@@ -1,5 +1,6 @@
 """Alerts begin in time, outlast a restart of the brokers, and end with their cure."""
 
+import asyncio
 import re
 
 import pytest
@@ -132,3 +133,30 @@ async def test_a_short_outage_in_a_quiet_group_raises_no_alert_after_its_end(sce
     await handle(bus)
     await scene.watch(7)
     assert await scene.firing() == {}
+
+
+@pytest.mark.release(but=["KeyStuck"])
+@pytest.mark.parametrize(
+    ("alert", "records"), [("KeyStuck", 1), ("GroupStandsStill", 200)], ids=["KeyStuck", "GroupStandsStill"]
+)
+async def test_the_alert_about_a_hung_call_outlasts_an_election(scene, alert, records):
+    bus, released = await scene.begin(), asyncio.Event()
+
+    async def hang(order: bytes) -> None:
+        await released.wait()
+
+    await scene.work(hang, ordering="key")
+    scene.callback(released.set)
+    await bus.publish_many("orders", [b"1"] * records, list(map(str, range(records))))
+    await scene.watch(9)
+    elected = now(scene)
+    await scene.start("n1")
+    await eventually(lambda: bus.group("billing"), lambda it: it.members)
+    await scene.watch(7)
+    cured = now(scene)
+    released.set()
+    await eventually(lambda: bus.lag("billing"), lambda lags: not any(it.records for it in lags))
+    await scene.watch(2)
+    times = (await scene.firing())[alert]
+    assert times == list(range(times[0], times[-1] + 1, STEP_S))
+    assert times[0] < elected < cured <= times[-1] <= cured + 60
