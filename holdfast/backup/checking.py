@@ -36,10 +36,25 @@ class Checked:
 def verify(target: Target, report: Report | None = None) -> Checked:
     """Read every file, and see that each backup point has the log entries and objects that it refers to.
 
+    The check begins again if a pruning has deleted files under it.
+
     Raises:
         StorageError: there is no backup, or it cannot be read.
     """
-    catalog = Catalog.existing(target)
+    while True:
+        catalog = Catalog.existing(target)
+        checked = _verify(catalog, report)
+        if not checked.problems or not _was_pruned(catalog):
+            return checked
+
+
+def _was_pruned(catalog: Catalog) -> bool:
+    """Tell whether files with data have been deleted since the catalog was read."""
+    return any(not name.startswith("points/") for name in catalog.names.difference(catalog.target.names()))
+
+
+def _verify(catalog: Catalog, report: Report | None) -> Checked:
+    target = catalog.target
     problems = [f"{name} is damaged" for name in catalog.damaged]
     if catalog.marker_lost:
         problems.append(f"{MARKER} is {'damaged' if MARKER in catalog.names else 'missing'}")
@@ -59,7 +74,7 @@ def verify(target: Target, report: Report | None = None) -> Checked:
                 for entry in read_log(target, [segment], segment.first, segment.last):
                     check_entry(entry)
                     present.add(entry.log_index)
-            except CorruptBatchError as error:
+            except (CorruptBatchError, StorageError) as error:
                 problems.append(f"{segment.name}: {error}")
         files, size = files + 1, size + segment.bytes
         if report is not None:

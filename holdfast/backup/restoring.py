@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -263,7 +263,7 @@ class _Restoring:
                 importer.feed(piece)
             if not importer.complete:
                 raise StorageError(f"the tables of backup point {self._base.index} are not complete")
-            for entry in read_log(self._target, self._segments, 1, self._base.index):
+            for entry in self._entries(1, self._base.index):
                 if importer.add_entry(entry.log_index, entry.value):
                     self._report_progress(entry)
             missing = importer.missing_entry()
@@ -286,7 +286,7 @@ class _Restoring:
         size = 0
         last = self._base.index
         term = self._base.term
-        for entry in read_log(self._target, self._segments, last + 1, self._index):
+        for entry in self._entries(last + 1, self._index):
             row = journal.parse_value(entry.log_index, entry.value)
             if row.kind == journal.EntryKind.STRIPPED:
                 raise StorageError(
@@ -324,6 +324,21 @@ class _Restoring:
         while journal.trim_to(store.writer(), last, term, _TRIM_ROWS) == _TRIM_ROWS:
             store.commit()
         store.commit()
+
+    def _entries(self, first: int, last: int) -> Iterator[Entry]:
+        """Yield log entries, and continue in the new files if a pruning replaces files meanwhile."""
+        while True:
+            try:
+                for entry in read_log(self._target, self._segments, first, last):
+                    first = entry.log_index + 1
+                    yield entry
+            except StorageError:
+                catalog = Catalog.existing(self._target)
+                if all(segment.name in catalog.names for segment in self._segments):
+                    raise
+                self._segments = catalog.log()
+            else:
+                return
 
     def _report_progress(self, entry: Entry) -> None:
         if self._report is not None:

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import logging
+import math
+from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -29,10 +32,15 @@ _ERASURES = "erasures/"
 
 #: With more backup points than this, a backup reads only the points since the last copy of the tables.
 _MANY = 200
-#: After this many points without tables, the next backup copies the tables.
-_MAX_WITHOUT_TABLES = 200
+#: After this many points without tables, the next backup copies the tables. Hourly points then have tables
+#: every two weeks, so 30 days of them hold three or four copies.
+_MAX_WITHOUT_TABLES = 335
+#: The catalog is read at most this many times while another program changes the target.
+_READINGS = 5
 #: Backup points without tables are kept only if they are at least this many microseconds apart.
 _APART_US = 3600 * 1_000_000
+
+_INDEX = attrgetter("index")
 
 _T = TypeVar("_T", bound=msgspec.Struct)
 
@@ -101,6 +109,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
         objects: the first and the last number of each run of archive objects that hold its records.
         next_object: later states need no other archive object with a lower number.
         removed_records: the erased and compacted records; 0 in points from before release 0.5.
+        is_base: a pruning has given this point every earlier log file that is still needed.
+        is_thinned: those files hold no other entries than its tables refer to.
     """
 
     index: int
@@ -117,6 +127,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     objects: tuple[tuple[int, int], ...] = ()
     next_object: int = 0
     removed_records: int = 0
+    is_base: bool = False
+    is_thinned: bool = False
 
     @property
     def records(self) -> int:
@@ -180,12 +192,36 @@ class Catalog:
     def __init__(self, target: Target, *, recent: bool = False) -> None:
         self.target = target
         self.marker: Marker | None = None
-        self.points: list[Point] = []
-        self.damaged: list[str] = []
         self._may_delete = True
         present = target.names()
+        # A pruning may replace files between the listing and the reading of the points. So a file counts as
+        # lost only if a second listing equals the first.
+        for left in reversed(range(_READINGS)):
+            failure = None
+            try:
+                self._load(present, recent)
+            except StorageError as error:
+                failure = error
+            if not (failure or self.missing()) or not left or (again := target.names()) == present:
+                break
+            present = again
+        if failure is not None:
+            raise failure
+        self.marker_lost = self.marker is None and bool(present)
+        if self.marker_lost:
+            if self.points:
+                last = self.points[-1]
+                self.marker = Marker(format=FORMAT, cluster=last.cluster, history=last.history)
+            elif MARKER not in self.names:
+                raise holds_other_files(target, present[0])
+
+    def _load(self, present: list[str], recent: bool) -> None:
+        target = self.target
+        self.marker = None
+        self.points: list[Point] = []
+        self.damaged: list[str] = []
         #: The names of the backup's files. Files that others have put beside them are ignored.
-        self.names = set(filter(is_backup_file, present))
+        self.names: set[str] = set(filter(is_backup_file, present))
         #: The file of each archive object, by the object's number.
         self.objects = {int(match[1]): name for name in present if (match := OBJECT_NAME.fullmatch(name))}
         if MARKER in self.names:
@@ -195,23 +231,29 @@ class Catalog:
             raise StorageError(
                 f"{target} was written by a newer version of Holdfast; use that one, or a newer"
             )
-        found = sorted((name for name in self.names if name.startswith(_POINTS)), reverse=True)
-        self.whole = not recent or len(found) <= _MANY
-        for name in found:
+        #: The log indexes of the points that have not been read.
+        self.unread = {_number(name) for name in self.names if name.startswith(_POINTS)}
+        self.whole = not recent or len(self.unread) <= _MANY
+        for index in sorted(self.unread, reverse=True):
+            point = self.point(index)
+            if point is not None and not self.whole and self.has_tables(point):
+                break
+
+    def point(self, index: int) -> Point | None:
+        """Return the point at a log index, reading it if necessary; None: it is absent or damaged."""
+        if index in self.unread:
+            self.unread.remove(index)
             try:
-                self.points.insert(0, _read(target, name, Point))
+                insort(self.points, _read(self.target, _name(index), Point), key=_INDEX)
             except DamagedFileError:
-                self.damaged.append(name)
-            else:
-                if not self.whole and self.has_tables(self.points[0]):
-                    break
-        self.marker_lost = self.marker is None and bool(present)
-        if self.marker_lost:
-            if self.points:
-                last = self.points[-1]
-                self.marker = Marker(format=FORMAT, cluster=last.cluster, history=last.history)
-            elif MARKER not in self.names:
-                raise holds_other_files(target, present[0])
+                self.damaged.append(_name(index))
+        at = bisect_left(self.points, index, key=_INDEX)
+        return next((point for point in self.points[at : at + 1] if point.index == index), None)
+
+    def read_points(self, until: float = math.inf) -> None:
+        """Read the points up to a log index that ``recent`` has left out."""
+        for index in sorted(index for index in self.unread if index <= until):
+            self.point(index)
 
     @classmethod
     def existing(cls, target: Target, *, recent: bool = False) -> Catalog:
@@ -270,6 +312,9 @@ class Catalog:
             if not (last.tables or point.tables) and point.time_us - before.time_us < _APART_US:
                 replaced = [last]
         self.names.update(file.name for file in (*point.tables, *point.log))
+        # A file that was lost and copied again stays with its first point, which a pruning is sure to read.
+        named = {segment.name for known in self.points for segment in known.log}
+        point = msgspec.structs.replace(point, log=tuple(s for s in point.log if s.name not in named))
         if not replaced:
             self.put(point)
             return point
@@ -280,7 +325,7 @@ class Catalog:
         self.put(merged)
         if known.index == point.index:
             return merged
-        if self.discard(_name(known)):
+        if self.discard(_name(known.index)):
             self.points.remove(known)
             return merged
         # The earlier point cannot be deleted. Store the new point without the earlier point's files, or each
@@ -303,7 +348,7 @@ class Catalog:
 
     def remove(self, point: Point) -> None:
         """Delete a point, but not the files that it names."""
-        self.target.delete(_name(point))
+        self.target.delete(_name(point.index))
         self.points.remove(point)
 
     def needs_tables(self) -> bool:
@@ -312,11 +357,11 @@ class Catalog:
 
     def put(self, point: Point) -> None:
         """Write a point, in place of one of the same index."""
-        name = _name(point)
+        name = _name(point.index)
         _write(self.target, name, point)
         self.damaged = [other for other in self.damaged if other != name]
         self.points = [*(known for known in self.points if known.index != point.index), point]
-        self.points.sort(key=lambda each: each.index)
+        self.points.sort(key=_INDEX)
 
     def mend(self) -> None:
         """Drop damaged and missing files, once a later point has copied what the brokers still had."""
@@ -373,7 +418,7 @@ class Catalog:
                 "copies it again"
             )
         for name in sorted(name for name in self.names if name.startswith(_ERASURES)):
-            yield int(name[len(_ERASURES) : -len(".json")]), _read(self.target, name, _Erasure).definition
+            yield _number(name), _read(self.target, name, _Erasure).definition
 
     def has_tables(self, point: Point) -> bool:
         """Return whether a point has all its table files, so that a restore can begin there."""
@@ -431,8 +476,13 @@ def objects_of(point: Point) -> set[int]:
     return {number for first, last in point.objects for number in range(first, last + 1)}
 
 
-def _name(point: Point) -> str:
-    return f"{_POINTS}{point.index:020d}.json"
+def _name(index: int) -> str:
+    return f"{_POINTS}{index:020d}.json"
+
+
+def _number(name: str) -> int:
+    """Return the number in the name of a point or an erasure."""
+    return int(name.partition("/")[2].removesuffix(".json"))
 
 
 def _erasure_name(number: int) -> str:

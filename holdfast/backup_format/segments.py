@@ -13,8 +13,10 @@ all integers big-endian. Tables are pieces of the stream that a broker sends (``
 from __future__ import annotations
 
 import hashlib
+import heapq
 import io
 import struct
+from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -39,6 +41,8 @@ _SEAL = struct.Struct(">QQB")
 #: This kind marks an entry that a vacuum has stripped. Such an entry still holds record batches, but it
 #: cannot be applied or compared.
 _STRIPPED = 5
+#: The first frame of a stream of tables holds the log index of their state, as in ``storage/snapshot.py``.
+_TABLES_HEAD = struct.Struct(">21xQ")
 
 
 class Entry(NamedTuple):
@@ -158,16 +162,25 @@ class _Facts:
 
 
 class TableWriter:
-    """Writes the stream of a point's tables in files of bounded size."""
+    """Writes the stream of a point's tables in files of bounded size.
+
+    The names hold the log index, so no two points share a file, and a listing shows which points have tables.
+
+    Attributes:
+        index: the log index of the tables; None before the first piece.
+    """
 
     def __init__(self, target: Target, file_bytes: int = FILE_BYTES) -> None:
         self._target = target
         self._file_bytes = file_bytes
         self._file: _Compressed | None = None
         self.files: list[File] = []
+        self.index: int | None = None
 
     def add(self, data: bytes) -> None:
         """Take the next piece of the stream; a full file is written."""
+        if self.index is None:
+            (self.index,) = _TABLES_HEAD.unpack_from(data)
         self._file = self._file or _Compressed()
         self._file.add(data)
         if self._file.size >= self._file_bytes:
@@ -183,7 +196,7 @@ class TableWriter:
         if file is not None:
             data = file.finish()
             sha256 = hashlib.sha256(data).hexdigest()
-            name = f"tables/{sha256[:32]}.zst"
+            name = f"tables/{self.index:020d}{sha256[:12]}.zst"
             self._target.write(name, data)
             self.files.append(File(name=name, bytes=len(data), sha256=sha256))
 
@@ -215,19 +228,31 @@ def first_of(name: str) -> int:
 def read_log(target: Target, segments: Sequence[Segment], first: int, last: int) -> Iterator[Entry]:
     """Yield the entries from ``first`` to ``last`` that the files hold, each once and in order.
 
+    The files are ordered. They may overlap, and one may hold entries that lie in a gap of another.
+
     Raises:
         StorageError: a file is missing or damaged.
     """
+    waiting = deque(enumerate(segment for segment in segments if segment.first <= last))
+    # The heap holds the next entry of each open file. Of two equal indexes, that of the earlier file counts.
+    heap: list[tuple[int, int, Entry, Iterator[Entry]]] = []
     reached = first - 1
-    for segment in segments:
-        if segment.last <= reached or segment.first > last:
-            continue
-        for entry in _entries(read_file(target, segment), segment.name):
-            if entry.log_index > last:
-                break
-            if entry.log_index > reached:
-                reached = entry.log_index
+    while waiting or heap:
+        # Open another file only if it may fill a gap, so that few files are in memory at once.
+        if waiting and (not heap or heap[0][0] > max(reached + 1, waiting[0][1].first)):
+            order, segment = waiting.popleft()
+            if segment.last <= reached:
+                continue
+            rest = _entries(read_file(target, segment), segment.name)
+        else:
+            index, order, entry, rest = heapq.heappop(heap)
+            if index > last:
+                return
+            if index > reached:
+                reached = index
                 yield entry
+        if (following := next(rest, None)) is not None:
+            heapq.heappush(heap, (following.log_index, order, following, rest))
 
 
 def read_tables(target: Target, files: Sequence[File]) -> Iterator[bytes]:

@@ -4,7 +4,7 @@
 
     holdfast-backup.json        whose backup it is
     log/FIRST-LAST-HASH.zst     log entries, each copied once (``segments.py``)
-    tables/HASH.zst             pieces of the tables at one log index
+    tables/INDEXHASH.zst        pieces of the tables at one log index; up to release 0.8, only HASH
     archive/NUMBER-SIZE-HASH    objects of the archive, each copied once (``objects.py``)
     erasures/NUMBER.json        topics and hashes of keys that were erased; every restore erases them again
     points/INDEX.json           a backup point: written last, so that what it names is there
@@ -19,6 +19,8 @@ from holdfast.errors import FailedPreconditionError
 
 MARKER = "holdfast-backup.json"
 LOG_NAME = re.compile(r"log/(\d{20})-(\d{20})-([0-9a-f]{16})\.zst")
+#: This name has as many digits as the hash that earlier releases expect. The zeros tell it from such a hash.
+TABLES_NAME = re.compile(r"tables/(0{6}\d{14})[0-9a-f]{12}\.zst")
 OBJECT_NAME = re.compile(r"archive/(\d{12})-(\d+)-[0-9a-f]{32}")
 _OTHER_NAMES = re.compile(r"tables/[0-9a-f]{32}\.zst|(points|erasures)/\d{20}\.json")
 

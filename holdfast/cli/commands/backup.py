@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from holdfast.backup_format.catalog import Catalog, Point
 
 _TAKE = "take"
-#: Pruning reads all points and tables, so frequent backups do not prune each time.
+#: Pruning lists all files again, so frequent backups do not prune each time.
 _PRUNE_EVERY_S = 3600.0
 
 

@@ -106,6 +106,8 @@ class Taking:
         named = {segment.name for segment in catalog.log()}
         # If the catalog has only the recent restore points, skip older files: earlier points may own them.
         known = 0 if catalog.whole else catalog.points[0].index
+        # Before a base, a file without a point is one that a pruning is writing or deleting.
+        known = max([known, *(point.index for point in catalog.points if point.is_base)])
         for name in sorted(catalog.names, key=first_of):
             if name.startswith("log/") and name not in named and first_of(name) > known:
                 segment = find_segment(self._target, name)
@@ -284,6 +286,8 @@ class Taking:
     def _last_entry_time_us(self, catalog: Catalog) -> int:
         """Return the time of the newest entry, which is not the latest time if the clock was rewound."""
         timed = [(file.last, file.last_time_us) for file in self._segments(catalog) if file.last_time_us]
+        # A pruning may have removed the entry that gave the last point its time.
+        timed += [(point.index, point.entry_time_us) for point in catalog.points[-1:] if point.is_base]
         return max(timed, default=(0, 0))[1]
 
     def _point(
@@ -293,7 +297,7 @@ class Taking:
         end: cluster_pb2.BackupEnd,
         tables: TableWriter,
     ) -> Point:
-        if end.tables != bool(tables.files):
+        if tables.index != (end.index if end.tables else None):
             raise InternalError("the data that the broker sent does not match its final message")
         return Point(
             index=end.index,

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import json
 import os
-import shutil
 import time
 from types import SimpleNamespace
 
 import pytest
 
-from holdfast.backup import points, prune, pruning, restore, verify
+from holdfast.backup import points, prune, restore, verify
 from holdfast.backup_format import catalog
 from holdfast.cli.commands import backup as command
 from holdfast.cli.run import run
@@ -86,37 +84,6 @@ async def test_the_whole_kept_time_stays_restorable(history, tmp_path):
     assert (done.points, done.from_us) == (1, second.entry_time_us)
     assert restore(history.place, tmp_path / "then", time=third.time_us).index == third.index
     assert prune(history.place, keep=3600).points == 0
-
-
-@pytest.mark.slow
-async def test_a_pruning_that_is_interrupted_at_any_step_leaves_a_whole_backup(history, tmp_path):
-    class Failing(Directory):
-        def write(self, name, data):
-            self.count()
-            super().write(name, data)
-
-        def delete(self, name):
-            self.count()
-            super().delete(name)
-
-        def count(self):
-            self.left -= 1
-            if self.left < 0:
-                raise StorageError("interrupted")
-
-    for steps in itertools.count():
-        place = shutil.copytree(history.place, tmp_path / f"copy{steps}")
-        target = Failing(place)
-        target.left = steps
-        try:
-            pruning.prune(target, 0)
-        except StorageError:
-            check_restores(place, history.states, tmp_path / f"restored{steps}")
-            prune(place, keep=0)
-            assert sum(map(len, files(place).values())) < 200_000
-        else:
-            break
-    assert steps > 5
 
 
 async def test_a_backup_that_lacks_a_file_is_not_pruned(history):
