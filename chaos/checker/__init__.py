@@ -24,6 +24,7 @@ from holdfast.chaos.checker import (
     replicas,
     routes,
     timers,
+    withdrawals,
 )
 from holdfast.chaos.checker.consensus import Consensus
 from holdfast.chaos.checker.history import History, HistoryError, Outcome, Violation
@@ -101,6 +102,7 @@ def judge(history: History) -> tuple[list[Violation], Tally]:
     routes.check(view, findings)
     replays.check(view, findings)
     erasures.check(view, findings)
+    withdrawals.check(view, findings)
     timers.check(view, findings)
     compaction.check(view, findings)
     cuts.check(view, findings)

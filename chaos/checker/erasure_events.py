@@ -48,3 +48,33 @@ class BytesFound(msgspec.Struct, tag=True, gc=False):
 
     node: str
     values: list[str]
+
+
+class MustStay(msgspec.Struct, tag=True, gc=False):
+    """Holds the ids of acknowledged records that no withdrawal selects, and the topics that must get them."""
+
+    ids: list[str]
+    topics: list[str]
+
+
+class WithdrawalAsked(msgspec.Struct, tag=True, gc=False):
+    """Says that a withdrawal was called, and what became of it.
+
+    Attributes:
+        covers: the ids of the records that it is meant to remove.
+        counted: the number of records in its preview.
+        returned: the call has succeeded.
+        readable: as in ``EraseAsked``, for the records and their copies.
+    """
+
+    covers: list[str]
+    counted: int
+    returned: bool = False
+    readable: dict[str, list[str]] = {}
+
+
+class WithdrawalsAtRest(msgspec.Struct, tag=True, gc=False):
+    """Holds the topic and the id of each record and copy at rest, and the number of running erasures."""
+
+    records: list[tuple[str, str]]
+    running: int = 0

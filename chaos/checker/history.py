@@ -17,7 +17,15 @@ from holdfast.chaos.checker.access_events import AccessEvent
 from holdfast.chaos.checker.compaction_events import CompactionEvent
 from holdfast.chaos.checker.cut_events import CutEvent
 from holdfast.chaos.checker.delivery_events import DeliveryEvent
-from holdfast.chaos.checker.erasure_events import BytesFound, EraseAsked, ErasuresAtRest, Written
+from holdfast.chaos.checker.erasure_events import (
+    BytesFound,
+    EraseAsked,
+    ErasuresAtRest,
+    MustStay,
+    WithdrawalAsked,
+    WithdrawalsAtRest,
+    Written,
+)
 from holdfast.chaos.checker.handler_events import HandlerEvent
 from holdfast.chaos.checker.outcome import HistoryError, Outcome
 from holdfast.chaos.checker.replay_events import HandlerCalled, ReplayRun
@@ -277,6 +285,9 @@ Event = (
     | EraseAsked
     | ErasuresAtRest
     | BytesFound
+    | MustStay
+    | WithdrawalAsked
+    | WithdrawalsAtRest
     | TimerEvent
     | CompactionEvent
 )

@@ -107,6 +107,9 @@ PROMISES: dict[str, str] = {
     "erase-tombstone": "A compacted topic gets a tombstone for each key that is erased from it.",
     "erase-stuck": "An erase that has begun finishes, whichever broker leads.",
     "vacuum-leftover": "A broker that says that it needs no vacuum holds no byte of an erased record.",
+    "withdrawn-readable": "When a withdrawal returns, its records and their copies are gone for good.",
+    "withdrawn-other": "A withdrawal counts and removes nothing but the selected records and their copies.",
+    "withdrawn-partly": "A withdrawal whose call fails removes all of its records and copies, or none.",
     # Routes.
     "route-lost": "A route or its repair copies every match. A record that fails becomes a dead letter.",
     "route-duplicate": "A route makes one copy or one dead letter of a record, and no second one.",

@@ -1,4 +1,4 @@
-"""Plants bugs in erasures and vacuums."""
+"""Plants bugs in erasures, withdrawals and vacuums."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 from holdfast.chaos.sim.planting import Planted, replaced
 from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.erasure import search, vacuum
+from holdfast.cluster.erasure.listed import ListedRecords
 from holdfast.cluster.state import erase
 from holdfast.rpc.features.erasure.job import Erasing
 from holdfast.rpc.features.erasure.service import ErasureService
@@ -38,6 +39,16 @@ def _dies_with_leader() -> AbstractContextManager[None]:
     return replaced(Erasing, "run_once", run_once)
 
 
+def _one_too_many() -> AbstractContextManager[None]:
+    stock = ListedRecords.offsets_in
+
+    def offsets_in(self: ListedRecords, reader: Reader, row: IndexRow) -> list[int]:
+        found = stock(self, reader, row)
+        return found + [last + 1 for last in found[-1:] if last + 1 < row.next_offset]
+
+    return replaced(ListedRecords, "offsets_in", offsets_in)
+
+
 PLANTED = (
     Planted(
         "erase_unconfirmed",
@@ -61,6 +72,12 @@ PLANTED = (
         lambda: replaced(search, "append_op", lambda *args: (log_pb2.AppendOp(), [])),
     ),
     Planted("erase_dies_with_leader", "a new leader does not continue an erase", _dies_with_leader),
+    Planted("withdraws_one_more", "a withdrawal also removes the record after a listed one", _one_too_many),
+    Planted(
+        "withdrawal_forgets_copies",
+        "a withdrawal does not list the later copies that it removes, so their own copies stay",
+        lambda: replaced(search, "to_blocks", lambda *args: []),
+    ),
     Planted(
         "vacuum_keeps_entries",
         "a vacuum copies log entries whole",

@@ -76,6 +76,7 @@ LATEST_GUESTS: dict[str, float] = {
     "machines": 0.15,
     "deadly": 0.15,
     "repairs": 0.25,
+    "withdrawals": 0.25,
 }
 #: The feature level that a guest needs. In a run with an upgrade, the guest begins when the level has risen.
 GUEST_LEVELS: dict[str, int] = {

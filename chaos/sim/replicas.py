@@ -13,6 +13,7 @@ from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.cuts import MERGED
 from holdfast.chaos.sim.erasers import PEOPLE
 from holdfast.chaos.sim.routing import ROUTED
+from holdfast.chaos.sim.withdrawers import WASTE
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.records import decode_batch
 from holdfast.storage import partitions, snapshot, topics
@@ -30,7 +31,7 @@ def read_replicas(cluster: SimCluster) -> Iterator[Replica]:
     for node in cluster.members:
         with cluster.read(node) as reader:
             for topic in topics.scan(reader):
-                if topic.name in _JUDGED_APART or topic.name.startswith((ROUTED, MERGED, PEOPLE)):
+                if topic.name in _JUDGED_APART or topic.name.startswith((ROUTED, MERGED, PEOPLE, WASTE)):
                     continue  # written by brokers, and judged by what it tells
                 if topic.name in compaction.TOPICS:
                     continue  # These are judged against each other.

@@ -46,6 +46,7 @@ from holdfast.chaos.sim.site_loss import SiteLoss
 from holdfast.chaos.sim.site_switch import SiteSwitch
 from holdfast.chaos.sim.timeline import Timeline
 from holdfast.chaos.sim.timers import caught_up, read_timers
+from holdfast.chaos.sim.withdrawers import read_withdrawals
 from holdfast.chaos.sim.work_progress import WorkProgress
 from holdfast.chaos.sim.workloads import Workloads
 from holdfast.chaos.sim.world import BEGIN
@@ -277,6 +278,8 @@ class Run:
             self.history.events.extend(read_routes(cluster))
         if "erasers" in self.plan.guests:
             read_erasures(cluster, self.history)
+        if "withdrawals" in self.plan.guests:
+            read_withdrawals(cluster, self.history)
         if "timers" in self.plan.guests:
             self.history.add(read_timers(cluster, self._skew_s))
         if "compaction" in self.plan.guests:
@@ -329,10 +332,10 @@ class Run:
             )
             return
         self._scrub()
-        if {"routes", "repairs"} & set(self.plan.guests):
+        if {"routes", "repairs", "withdrawals"} & set(self.plan.guests):
             # The checker reports what a route that stays behind has not copied.
             cluster.run_until(lambda: routes_have_caught_up(cluster), _PROGRESS_S)
-        if "erasers" in self.plan.guests:
+        if {"erasers", "withdrawals"} & set(self.plan.guests):
             cluster.run_until(lambda: erasures_have_finished(cluster), _PROGRESS_S)
         self._await_timers()
         if self.archive is not None:

@@ -32,6 +32,7 @@ from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.tenants import Shared
 from holdfast.chaos.sim.timers import Delayer
 from holdfast.chaos.sim.transactors import Booking, Transactor
+from holdfast.chaos.sim.withdrawers import Rejecter, Withdrawer
 from holdfast.chaos.sim.workers import Fleeting, Work, Worker
 from holdfast.cluster.levels import FIRST, LATEST
 
@@ -88,6 +89,10 @@ _PROGRAMS: dict[str, Callable[[Front, History], list[Actor]]] = {
     "replays": replay_actors,
     "archive": lambda front, history: [Archiver(front, history, "archiver")],
     "repairs": lambda front, history: [Repairer(front, history, f"mender{n}", owns=not n) for n in range(2)],
+    "withdrawals": lambda front, history: [
+        Withdrawer(front, history, "withdrawer"),
+        Rejecter(front, history, "rejecter"),
+    ],
 }
 #: Guests begin in this order. Another order would change what the saved plans do.
 _ORDER = tuple(dict.fromkeys(("keyed", *_WORKS, *_PROGRAMS)))

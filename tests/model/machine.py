@@ -1,8 +1,11 @@
 """Applies each step to the real services and to the model, and compares what their readers get."""
 
 import asyncio
+from collections import Counter
 from contextlib import AsyncExitStack, nullcontext
 from functools import partial, wraps
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 from hypothesis import strategies as st
@@ -212,21 +215,49 @@ class Shop(RuleBasedStateMachine):
 
     @step(topics=one_of(TOPICS, SOURCES, (PRICES,), (GROUP_LETTERS,)), key=keys)
     async def erase(self, topics, key):
-        listed = self.model.listed(*topics)
+        listed = self.model.listed(*TOPICS)
         planned = await self.bus.erase(topics, [key], dry_run=True)
-        erasing = asyncio.create_task(self.bus.erase(topics, [key]))
-        while not erasing.done():
-            await asyncio.sleep(0.1)
-            await self.system.run_job(Erasing)
-        result = erasing.result()
+        result = await self._erasing(self.bus.erase(topics, [key]))
         assert result.records == self.model.erase(topics, key), "the count of an erase"
         assert set(result.other_topics) >= self.model.holders_of_copies(topics), "the other topics"
         assert (planned.records, planned.other_topics) == (result.records, result.other_topics), "a dry run"
-        if listed != self.model.listed(*topics):
-            await self._compact()  # The counts of dead letters follow an erase at the next run of this job.
-        if GROUP_LETTERS in topics:
-            for group in self.model.groups.values():
-                group.sure_from = self.model.index
+        await self._after_erasure(topics, listed)
+
+    @step(
+        topic=one_of(ORDERS, ORDERS, ORDERS, "ledger", GROUP_LETTERS, PRICES),
+        cuts=one_of((None, None), (2, None), (1, None), (None, 1), (3, 1)),
+        where=conditions,
+        meanwhile=st.none() | answers,
+    )
+    async def withdraw(self, topic=ORDERS, cuts=(None, None), where="", meanwhile=None):
+        """Withdraw a window. With ``meanwhile``, a group and the routes make copies after the preview."""
+        window, start, end = self._window("cut", *cuts)
+        try:
+            preview = await self.bus.withdraw(
+                topic, start=start, end=end or "latest", where=where or None, dry_run=True
+            )
+        except FailedPreconditionError:
+            assert topic in COMPACTED, "a withdrawal is refused"
+            return
+        except OffsetOutOfRangeError:
+            self._check_report(True, SOURCES, window)
+            return
+        except StorageError:
+            assert self.model.gaps(ORDERS), "a withdrawal fails without a gap"
+            return
+        assert topic not in COMPACTED, "a withdrawal takes a compacted topic"
+        chosen = self.model.read([topic], window, where, skip_redriven=False)
+        expected = Counter(record.topic for record in self.model.with_copies(chosen))
+        assert +Counter(preview.by_topic) == expected, "the preview of a withdrawal"
+        if meanwhile is not None:
+            await self._consume("join", meanwhile)
+            await self._run_routes()
+        listed = self.model.listed(*TOPICS)
+        with TemporaryDirectory() as folder:
+            result = await self._erasing(self.bus.apply_withdrawal(preview, save=Path(folder, "saved")))
+        removed = self.model.withdraw(chosen)
+        assert +Counter(result.by_topic) == removed, "the counts of a withdrawal"
+        await self._after_erasure(removed, listed)
 
     @step(topic=sources, cut=one_of(1, 2, 3, 0))
     async def expire(self, topic, cut):
@@ -450,6 +481,21 @@ class Shop(RuleBasedStateMachine):
                 transaction.publish(topic, value, key, timestamp=event_time(day, self._events))
                 self.model.append(topic, Record(self._events, key, value, day))
         await self._take_cut()
+
+    async def _erasing(self, call):
+        """Await a call while the leader carries out erasures."""
+        task = asyncio.create_task(call)
+        while not task.done():
+            await asyncio.sleep(0.1)
+            await self.system.run_job(Erasing)
+        return task.result()
+
+    async def _after_erasure(self, topics, listed):
+        if listed != self.model.listed(*TOPICS):
+            await self._compact()  # The counts of dead letters follow an erase at the next run of this job.
+        if GROUP_LETTERS in topics:
+            for group in self.model.groups.values():
+                group.sure_from = self.model.index
 
     async def _compact(self):
         for topic in COMPACTED:

@@ -26,6 +26,8 @@ CONDITIONS = {
 }
 #: The three ways in which a record waits. A restored record was parked, and is due again.
 WAITING = ("waiting", "parked", "restored")
+#: A repair knows why a copy is absent if it is stored, erased or withdrawn.
+INTENDED = ("", "erased", "withdrawn")
 
 
 @dataclass(eq=False)
@@ -37,7 +39,7 @@ class Record:
     topic: str = ""
     offset: int = 0
     index: int = 0  # This is the position in the log of all topics.
-    removed: str = ""  # The cause is "compacted", "erased", "expired" or "lost".
+    removed: str = ""  # The cause is "compacted", "erased", "withdrawn", "expired" or "lost".
     trimmed: bool = False  # Retention has passed the offset, whatever removed the record.
     original: "Record | None" = None  # A dead letter or a copy was made of this record.
     addressee: str = ""  # A redriven copy is for this group.
@@ -202,6 +204,21 @@ class Model:
             if any(record.topic == topic for record in found):
                 self.append(topic, Record(0, key, "", math.inf))
         return len(found)
+
+    def with_copies(self, records):
+        """Return these records and their stored copies, also those of copies, outside compacted topics."""
+        found = list(records)
+        for record in self.stored(*TOPICS):
+            if record.original in found and record not in found and record.topic not in COMPACTED:
+                found.append(record)
+        return found
+
+    def withdraw(self, records):
+        """Remove these records and their copies, and return the number of removed records by topic."""
+        found = self.with_copies(records)
+        for record in found:
+            record.removed = "withdrawn"
+        return Counter(record.topic for record in found)
 
     def holders_of_copies(self, topics):
         """Return the other topics that hold copies of records of these topics."""
@@ -392,7 +409,7 @@ class Model:
     def repair(self, route, window):
         """Repair a route, and return the number of copies."""
         lacking = self.lacking(route, window)
-        vanished = [each.original for each in self.log(route.to) if each.removed not in ("", "erased")]
+        vanished = [each.original for each in self.log(route.to) if each.removed not in INTENDED]
         assert not set(lacking) & set(vanished), "a repair does not refuse, although copies have vanished"
         for record in lacking:
             self._copy(route, record)

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from holdfast.chaos.sim.sabotage import SABOTAGES
 from holdfast.errors import FailedPreconditionError
 from holdfast.rpc.features.routes.job import Routing
 
@@ -252,3 +253,33 @@ def test_where_finds_the_copy_of_a_redriven_record_that_would_fail_again():
         shop.change_route("gather", "")
         shop.redrive()
         shop.change_route("gather", ABOVE_FIVE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("answer", ["reject", "park", "fail"])
+def test_a_withdrawal_takes_the_letters_redrives_and_parked_records_from_before_and_after_its_preview(answer):
+    orders = [("a", LARGE, 1), ("b", SMALL, 1), ("a", SMALL, 2)]
+    with started(ordering="key", orders=orders, answers=dict.fromkeys("ab", answer), redriven="a") as shop:
+        shop.publish(ORDERS, orders)
+        shop.withdraw(where=ABOVE_FIVE, meanwhile=dict.fromkeys("ab", answer))
+
+
+@pytest.mark.slow
+def test_a_repair_restores_copies_that_were_withdrawn_from_the_target_but_not_those_of_withdrawn_originals():
+    with started(orders=[("a", LARGE, 1), ("b", SMALL, 1)]) as shop:
+        shop.run_routes()
+        shop.withdraw(where=ABOVE_FIVE)
+        shop.withdraw("ledger")
+        shop.repair_route("gather")
+        assert [record.key for record in shop.model.stored("ledger")] == ["b"]
+
+
+@pytest.mark.slow
+def test_the_model_finds_a_withdrawal_that_removes_one_record_too_many():
+    bug, orders = SABOTAGES["withdraws_one_more"], [("a", LARGE, 1), ("b", SMALL, 1)]
+    with (
+        bug.planted(),
+        started(orders=orders) as shop,
+        pytest.raises(AssertionError, match="counts of a with"),
+    ):
+        shop.withdraw(where=ABOVE_FIVE)

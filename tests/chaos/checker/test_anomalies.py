@@ -580,8 +580,8 @@ def test_consensus_broken_is_found(name: str) -> None:
 
 def test_every_promise_has_a_history_that_breaks_it() -> None:
     broken = {promise for promise, _ in HISTORIES.values()} | {promise for promise, _ in CONSENSUS.values()}
-    # The other promises are broken in test_delivery_*.py and test_erasures.py.
-    of_erase = {promise for promise in PROMISES if promise.startswith(("erase", "vacuum"))}
+    # The other promises are broken in test_delivery_*.py, test_erasures.py and test_withdrawals.py.
+    of_erase = {promise for promise in PROMISES if promise.startswith(("erase", "vacuum", "withdrawn"))}
     assert broken == set(PROMISES) - set(DELIVERY) - of_erase
 
 

@@ -117,6 +117,7 @@ WANTED: dict[str, set[str]] = {
         "erase_without_tombstone",
         "erase_dies_with_leader",
     },
+    "withdrawals": {"withdraws_one_more", "withdrawal_forgets_copies"},
     "archive": {"evicts_before_upload", "upload_not_read_back", "upload_races_erase", "late_upload_stays"},
     "a twin uses the archive": {"sweeps_unknown", "upload_overwrites", "twin_unnoticed"},
     "vacuum": {"vacuum_keeps_entries", "snapshot_keeps_vacuum"},
