@@ -86,13 +86,17 @@ class LostRecords:
 
     def erased_topics(self) -> list[str]:
         """Return the topics and patterns of the erases whose end the other broker never got."""
-        names: set[str] = set()
+        return sorted({name for each in self._lost_erasures() for name in (*each.topics, *each.patterns)})
+
+    def withdrawn_topics(self) -> list[str]:
+        """Return the first topic of each withdrawal whose end the other broker never got."""
+        return sorted({topic.name for each in self._lost_erasures() for topic in each.withdrawal.topics[:1]})
+
+    def _lost_erasures(self) -> Iterator[erasures_pb2.Erasure]:
         for number, definition in erasures.scan_definitions(self._w):
             progress = log_pb2.ErasureProgress.FromString(erasures.read_progress(self._w, number) or b"")
             if not 0 < progress.finished_at <= self.shared_index:
-                erasure = erasures_pb2.Erasure.FromString(definition)
-                names.update(erasure.topics, erasure.patterns)
-        return sorted(names)
+                yield erasures_pb2.Erasure.FromString(definition)
 
     def waiting(self, topic: TopicRow) -> Iterator[delayed.DelayedRow]:
         """Yield a topic's delayed records that the standby had not applied; all if there is no standby."""

@@ -83,8 +83,8 @@ def _check_finished(r: Reader, meta: journal.RaftMeta) -> None:
     waiting = (journal.expect(r, index) for index in range(meta.applied_index + 1, meta.last_index + 1))
     if erasures.running(r) or any(map(_begins_erasure, waiting)):
         raise FailedPreconditionError(
-            "an erase has not finished on this broker, so a vacuum would keep its records; nothing was "
-            "changed. Start the broker, wait until the erase has finished, and stop the broker again"
+            "a withdrawal or an erase has not finished on this broker, so a vacuum would keep its records; "
+            "nothing was changed. Start the broker, wait for the end, and stop the broker again"
         )
 
 

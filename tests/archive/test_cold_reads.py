@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 import holdfast
+from holdfast.client.model.withdrawal import plan_of
 from holdfast.client.transport.circuit_breaker import CircuitBreaker
 from holdfast.client.transport.connection import Connection
 from holdfast.cluster.archive.planning import Sizes
@@ -21,6 +22,8 @@ from holdfast.rpc.features.routes.job import Routing
 from holdfast.rpc.runtime.chunk_cache import MIN_CHUNKS, SWEEP_S, ChunkCache
 from holdfast.storage import archive, partitions
 from holdfast.v1 import log_pb2
+from holdfast.v1.erasures_pb2 import WithdrawRequest
+from holdfast.v1.methods import Erasures
 from tests.model.readers import event_time
 from tests.model.system import System, logged
 
@@ -549,6 +552,22 @@ async def erase(system, key):
         await asyncio.sleep(0.1)
         await system.run_job(Erasing)
     assert erasing.result().records
+
+
+@virtual
+async def test_a_withdrawal_downloads_only_the_chunks_with_its_records_and_purges_nothing(system):
+    places = await fill(system, each=10 * CHUNK)
+    preview = await system.bus.withdraw(
+        "cold", start="earliest", end="latest", where="json.n == 5", dry_run=True
+    )
+    request = WithdrawRequest(withdrawal=plan_of(preview).message, erase_id=b"id", wait_ms=1)
+    await system.restart()
+    assert not (await system.bus._connected.call(Erasures.Withdraw, request, 5)).finished
+    system.bucket.requests.clear()
+    await system.run_job(Erasing)
+    # An upload reads the archive's marker, and then reads its object back.
+    assert system.bucket.requests == {"read": 3, "write": 1}
+    assert await replayed(system) == [place for place in places if place != (0, 5)]
 
 
 @virtual

@@ -40,7 +40,7 @@ ROWS = {
     "records that one transaction delays or cancels": "max_delay_changes",
     "schedules": "max_schedules",
     "keys in one call of `erase`": "max_erase_keys",
-    "erases that run at once": "max_running_erasures",
+    "erases and withdrawals that run at once": "max_running_erasures",
     "size of the list of finished erases, which brokers keep for backups": "max_erasure_bytes",
 }
 

@@ -1,17 +1,20 @@
 """A withdrawal removes the listed records and their later copies, and nothing else."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from holdfast.backup.erasing import erase_again
 from holdfast.cluster.erasure import search
 from holdfast.cluster.state.erase import progress_of_erasure
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.withdrawals import BLOCK_OFFSETS, MAX_BLOCKS, to_blocks
-from holdfast.storage import erasures
+from holdfast.storage import erasures, journal
 from holdfast.storage.port import Table
 from tests.support.erase_kit import erase, finish, plan
 from tests.support.replica_kit import delete
 from tests.support.routing_kit import Routed, record, set_route
-from tests.support.withdrawal_kit import select, stored, withdraw
+from tests.support.withdrawal_kit import erasure_of, select, stored, withdraw
 
 
 def held(bus, names):
@@ -168,3 +171,14 @@ def test_a_cluster_below_the_level_removes_nothing():
     bus.publish("a", record(b"bad"))
     assert bus.refused(withdraw(select(bus.w, "a")))[0] == "INVALID_ARGUMENT"
     assert not erasures.running(bus.w)
+
+
+def test_a_restore_finishes_a_running_withdrawal_and_repeats_no_later_one():
+    bus = chain()
+    bus.drain()
+    later = erasure_of(select(bus.w, "a", b"good"), b"later")
+    bus.do(withdraw(select(bus.w, "a")))
+    bus.do(plan(bus))
+    journal.set_term_and_vote(bus.w, 1, None)
+    assert erase_again(bus.store, [(2, later.SerializeToString())], "n1", bus.time_us, Mock()) == 0
+    assert held(bus, "abc") == [[b"good"]] * 3

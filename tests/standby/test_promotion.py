@@ -176,6 +176,7 @@ def test_the_export_has_lost_and_delayed_records_and_can_be_repeated(make, tmp_p
     sites.cut_off(["n2"])
     sites.run(sites.bus.publish_later("t", b"later", delay=3600))
     sites.run(sites.bus.erase(["t"], ["ada"]))
+    sites.run(sites.bus.withdraw("t", start="earliest", end="latest", save=tmp_path / "saved"))
     sites.run(sites.bus.publish_later("stock", b"7", "lamp", delay=0.01))
     sites.publish(b"lost")
     sites.lose_east()
@@ -196,6 +197,7 @@ def test_the_export_has_lost_and_delayed_records_and_can_be_repeated(make, tmp_p
         assert json.loads((folder / "delayed/t.ndjson").read_text())["value"] == "later"
         notes = capsys.readouterr().err
         assert "n2 missed erases in t, so" in notes
+        assert "n2 missed withdrawals from t;" in notes
         assert (notes.count("is compacted"), notes.count("stock is compacted")) == (1, 1)
     with pytest.raises(typer.BadParameter, match="not an empty folder"):
         export_lost(tmp_path / "n1", tmp_path / "first/t.ndjson")

@@ -59,11 +59,12 @@ def export_lost(
                     files[str(path)] = count
                     if topic.compact_after_ms:
                         compacted.add(topic.name)
-        erased = lost.erased_topics()
+        erased, withdrawn = lost.erased_topics(), lost.withdrawn_topics()
         unreadable = [f"{lost.describe(chunk)}: {cause}" for chunk, cause in downloads.unreadable.items()]
     warnings = {"erased_topics": erased, "compacted_topics": sorted(compacted), "unreadable": unreadable}
+    warnings |= {"withdrawn_topics": withdrawn}
     facts = {"files": files, **warnings, **attributes(lost, "shared_index last_index")}
-    Result(facts, _describe(lost, node_id, files, compacted, erased)).print()
+    Result(facts, _describe(lost, node_id, files, compacted, erased, withdrawn)).print()
     for problem in unreadable:
         note(f"not exported: {problem}")
     if unreadable:
@@ -72,7 +73,12 @@ def export_lost(
 
 
 def _describe(
-    lost: LostRecords, node_id: str, files: dict[str, int], compacted: set[str], erased: list[str]
+    lost: LostRecords,
+    node_id: str,
+    files: dict[str, int],
+    compacted: set[str],
+    erased: list[str],
+    withdrawn: list[str],
 ) -> Iterator[Text]:
     from holdfast.cluster.names import AUDIT_TOPIC
 
@@ -100,6 +106,8 @@ def _describe(
             f"warning: {lost.other_id} missed erases in {', '.join(erased)}, so erased records may be "
             "readable again; repeat those erases after the import"
         )
+    if withdrawn:
+        yield Note(f"warning: {lost.other_id} missed withdrawals from {', '.join(withdrawn)}; repeat them")
 
 
 class _Downloads:

@@ -87,7 +87,7 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool) -> Result:
             f"its log ends at entry {found.last_index}; any later entries that other brokers "
             "acknowledged are lost"
         )
-        note("erases and token revocations that came later are undone too; repeat them")
+        note("erases, withdrawals and token revocations that came later are undone too; repeat them")
         if found.last_index > found.committed_index:
             doubtful = found.last_index - found.committed_index
             note(f"the last {doubtful} of its entries may never have been acknowledged; they are kept")

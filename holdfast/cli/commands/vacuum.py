@@ -63,6 +63,6 @@ def vacuum(
     return Result(
         {"node_id": node_id, **facts},
         f"vacuumed {node_id} up to log index {done.index}: {human_bytes(before)} to {human_bytes(after)}",
-        Note(f"erases that this broker knows of: {done.erasures}"),
+        Note(f"erases and withdrawals that this broker knows of: {done.erasures}"),
         Note("start it, and check `holdfast cluster status` before you stop the next broker"),
     )

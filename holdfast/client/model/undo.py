@@ -40,6 +40,8 @@ class _NoUndoError(Exception):
 
 def undo_of(change: Change, action: str, name: str, details: Mapping[str, Any]) -> Undo:
     """Return the undo of a change. Only its states give commands, because anybody could write old records."""
+    if action == "withdraw":
+        return Undo(note="`holdfast import` of the saved file brings the records back, with new offsets")
     if action not in _WRITERS:
         return Undo()
     try:
