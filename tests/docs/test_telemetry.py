@@ -82,10 +82,9 @@ QUIET = {
     'holdfast_publish_duration_seconds_bucket{le="+Inf"}': "0+100x480",
 }
 BRIEF_TROUBLE = "the new leader is not scraped yet"
-#: What changes, and the alerts that fire at the end.
+#: What changes, and the alerts that fire at the end. Each alert's plain case is in test_every_rule.py.
 TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "none": ({}, set()),
-    "a broker is down": ({'up{job="holdfast",instance="n1"}': "0x480"}, {"HoldfastBrokerDown"}),
     "no majority": (
         {
             'holdfast_leader{instance="n1"}': "1x460 0x20",
@@ -95,44 +94,13 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         {"HoldfastNoLeader"},
     ),
     BRIEF_TROUBLE: ({f'holdfast_has_leader{{instance="n{n}"}}': "1x478 0 0" for n in (1, 2)}, set()),
-    "a broker is cut off": ({'holdfast_has_leader{instance="n2"}': "0x480"}, {"HoldfastBrokerCutOff"}),
-    "a clock jumps": ({'holdfast_clock_jumps_total{instance="n1"}': "0x470 1x9"}, {"HoldfastClockJumped"}),
-    "the log's clock is a day ahead": (
-        {'holdfast_clock_ahead_seconds{instance="n1"}': "86400x480"},
-        {"HoldfastLogClockAhead"},
-    ),
     "a filter fails on all records": (
         {'holdfast_group_skipped_total{group="f",reason="filter_error"}': "0+10x480"},
         {"HoldfastFilterFails"},
     ),
-    "a filter fails once among many records": (
-        {
-            'holdfast_group_skipped_total{group="f",reason="filter_error"}': "_x472 1x8",
-        },
-        {"HoldfastFilterFails"},
-    ),
-    "timers wait for their topic": (
-        {'holdfast_timers_overdue_seconds{topic="t"}': "0x460 15+15x19"},
-        {"HoldfastTimersOverdue"},
-    ),
     "two topics together hold nearly all delayed records": (
         {'holdfast_timers_waiting{topic="u"}': "400000x480"},
         {"HoldfastDelayedNearlyFull"},
-    ),
-    "a table is nearly full": (
-        {'holdfast_limit_used{limit="topics"}': "0.8x480"},
-        {"HoldfastLimitNearlyReached"},
-    ),
-    "uploads fail": (
-        {
-            'holdfast_archive_failing{instance="n1"}': "1x480",
-            'holdfast_archive_lag_seconds{topic="t"}': "9000x480",
-        },
-        {"HoldfastArchiveFails", "HoldfastArchiveBehind"},
-    ),
-    "an object is lost": (
-        {'holdfast_archive_damaged_objects{instance="n1"}': "1x480"},
-        {"HoldfastArchiveDamaged"},
     ),
     "an erase waits across a change of leader": (
         {
@@ -145,7 +113,6 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         {'holdfast_archive_requests_total{instance="n2",outcome="failed"}': "0+1x480"},
         {"HoldfastArchiveFails"},
     ),
-    "no room": ({'holdfast_storage_writable{instance="n1"}': "0x480"}, {"HoldfastStorageFull"}),
     "a dead letter before the group's first scrape": (
         {'holdfast_dead_letters_total{group="g"}': "_x470 1x10"},
         {"HoldfastDeadLetters"},
@@ -166,18 +133,6 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         {"HoldfastGroupWithoutMembers"},
     ),
-    "a route waits, fails and misses records": (
-        {
-            'holdfast_route_waiting{route="r"}': "1x480",
-            'holdfast_route_errors_total{route="r"}': "0+1x480",
-            'holdfast_route_missed_total{route="r"}': "0x470 5x10",
-        },
-        {"HoldfastRouteWaits", "HoldfastRouteErrors", "HoldfastRouteMissed"},
-    ),
-    "an outbox stalls": (
-        {'holdfast_outbox_oldest_row_seconds{instance="n2",table="o",topic="t"}': "0x440 15+15x40"},
-        {"HoldfastOutboxLate"},
-    ),
     "a relay cannot reach the brokers": (
         {'holdfast_outbox_oldest_row_seconds{job="relay",instance="b",table="o"}': "0x440 15+15x40"},
         {"HoldfastOutboxLate"},
@@ -185,14 +140,6 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "the last relay dies": (
         {'holdfast_outbox_oldest_row_seconds{job="relay",instance="b",table="o"}': "0x400"},
         {"HoldfastRelayMissing"},
-    ),
-    "consumers hold up producers": (
-        {'holdfast_topic_backlog_used{group="g",topic="t"}': "1.02x480"},
-        {"HoldfastBacklogFull"},
-    ),
-    "retention overtakes a group for the first time": (
-        {'holdfast_retention_unhandled_total{group="g",topic="t"}': "_x470 6x10"},
-        {"HoldfastRecordsLostToRetention"},
     ),
     "a disk rots": (
         {'holdfast_storage_damage_found_total{instance="n1",table="log"}': "_x470 1x10"},
@@ -202,23 +149,10 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         {'holdfast_dead_letters_waiting{topic="t.dead"}': "3x200 _x3 3x300"},
         set(),  # not for a day yet
     ),
-    "leaders come and go": (
-        {'holdfast_leader_changes_total{instance="n1"}': "1x460 2+1x20"},
-        {"HoldfastLeaderChanges"},
-    ),
-    "a standby is behind": ({'holdfast_standby_lag_seconds{peer="n4"}': "90x480"}, {"HoldfastStandbyBehind"}),
-    "a follower is behind": ({'holdfast_follower_lag{peer="n2"}': "20000x480"}, {"HoldfastFollowerBehind"}),
-    "little room": ({'holdfast_storage_used_bytes{instance="n1"}': "95x480"}, {"HoldfastStorageNearlyFull"}),
     "refusals": (
         {'holdfast_rejections_total{call="publish",reason="OVERLOADED"}': "0+5x480"},
         {"HoldfastPublishRefused"},
     ),
-    "slow publishes": (
-        {'holdfast_publish_duration_seconds_bucket{le="0.5"}': "0+90x480"},
-        {"HoldfastPublishSlow"},
-    ),
-    "few files left": ({'holdfast_open_files{instance="n1"}': "60000x480"}, {"HoldfastOpenFiles"}),
-    "a handler fails": ({'holdfast_settle_nacks_total{group="g"}': "0+5x480"}, {"HoldfastRetryStorm"}),
 }
 
 
