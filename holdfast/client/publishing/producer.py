@@ -47,6 +47,7 @@ from holdfast.errors import (
     OverloadedError,
     PermissionDeniedError,
     SchemaError,
+    SequenceGapError,
     StorageFullError,
     UnauthenticatedError,
     UnavailableError,
@@ -60,7 +61,7 @@ _TICK_SECONDS = 0.1
 _SILENCE_SECONDS = 0.4
 #: No working broker takes this long to answer, so the stream is then replaced.
 _STUCK_SECONDS = 15.0
-#: After a refusal, the producer waits this long for the answers to its other requests.
+#: After most refusals, the producer waits this long for the answers to its other requests.
 _DRAIN_SECONDS = 0.25
 #: After a topic is refused, the producer waits this long before it opens a stream for the other topics.
 _AGAIN_SECONDS = 0.005
@@ -665,12 +666,16 @@ class Producer:
         error = first.error or UnavailableError("refused")
         batcher.take_back(len(self._outbox))
         self._outbox.clear()
+        # A gap may mean that the broker has forgotten this producer. A request without an answer could then
+        # not be repeated, so the client waits for all answers, unless `_watch` finds the stream silent.
+        patience = None if isinstance(error, SequenceGapError) else _DRAIN_SECONDS
         try:
-            async with asyncio.timeout(_DRAIN_SECONDS):
+            async with asyncio.timeout(patience):
                 while batcher.requests:
                     response = await call.read()
                     if not isinstance(response, bus_pb2.PublishStreamResponse):
                         break
+                    self._last_answer = self._loop.time()
                     self._reservations.on_response(response)
                     for result in response.results:
                         batcher.on_result(result)

@@ -15,8 +15,9 @@ for each partition.
    the earlier batches are settled, because the new epoch would fence those.
 5. The refusal of a request does not show which batch is at fault, so its batches are retried one by one. A
    batch that is too large is halved, with the same sequences, until the oversized record is alone.
-6. A broker that has forgotten the producer refuses the sequence. A new epoch then begins, unless the batch
-   is uncertain.
+6. A broker that has forgotten the producer refuses the sequence. If no batch of the request is uncertain,
+   each begins a new epoch: its old sequence is never stored, so neither are the later ones of its partition.
+   An uncertain batch fails, because the broker may have stored it before it forgot the producer.
 7. A restored cluster refuses a sequence that its backup had not reached. This proves that the cluster lacks
    the batch, so a new epoch begins even for an uncertain batch.
 8. Records that violate a schema are taken out of their batch, and a new epoch numbers the rest. The refusal
@@ -166,14 +167,18 @@ class Settlement:
                 if errors := {each.index: from_result(each.error) for each in own}:
                     self._fail_invalid(batch, errors)
             return
+        if isinstance(error, SequenceGapError) and (
+            len(request.batches) == 1 or not any(batch.uncertain for batch in live)
+        ):
+            for batch in live:
+                self._restart(batch, error)
+            return
         if len(request.batches) > 1:
             for batch in live:
                 batch.alone = True
             return
         for batch in live:
-            if isinstance(error, SequenceGapError):
-                self._restart(batch, error)
-            elif isinstance(error, RecordTooLargeError) and batch.count > 1:
+            if isinstance(error, RecordTooLargeError) and batch.count > 1:
                 self._split(batch)
             elif batch.schema_revision:
                 self._give_up(batch, OutcomeUnknownError(f"an earlier try may be stored: {error.message}"))
@@ -208,7 +213,9 @@ class Settlement:
         if batch.outlived_history:
             for unstored in (batch, *queue.behind(batch)):
                 unstored.uncertain = unstored.outlived_history = False
-        if batch.uncertain or batch.restarts > _MAX_RESTARTS:
+        if batch.uncertain:
+            self._give_up(batch, OutcomeUnknownError(f"an earlier try may be stored: {error.message}"))
+        elif batch.restarts > _MAX_RESTARTS:
             self._give_up(batch, error)
         else:
             queue.new_epoch([batch, *queue.behind(batch)])

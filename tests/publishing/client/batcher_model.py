@@ -140,6 +140,15 @@ class BatcherModel:
         self.answers.clear()
         self.batcher.on_break()
 
+    def idle(self, partitions: list[int]) -> None:
+        """A week passes without requests, so the broker forgets the producer in some partitions."""
+        self.run_down()
+        self.ghosts.clear()
+        self.forget(partitions)
+
+    def forget(self, partitions: list[int]) -> None:
+        self.broker.rows = {key: row for key, row in self.broker.rows.items() if key[0] not in partitions}
+
     def refuse(self) -> None:
         """The stream ends because there is no room, and the caller has chosen not to wait for it."""
         self.cut()
@@ -247,6 +256,7 @@ ACTIONS = st.one_of(
     st.tuples(st.just("round"), st.lists(FAULTS, max_size=6)),
     st.tuples(st.just("cut")),
     st.tuples(st.just("refuse")),
+    st.tuples(st.just("idle"), st.lists(st.integers(0, 2), min_size=1, max_size=3)),
     st.tuples(st.just("ghost"), st.integers(0, 3)),
     st.tuples(st.just("late"), st.sampled_from([1.0, 6.0, 20.0])),
 )

@@ -169,6 +169,33 @@ def test_a_forgotten_producer_starts_again(loop: asyncio.AbstractEventLoop) -> N
     assert all(future.exception() is None for _, future in world.published)
 
 
+def test_one_refusal_renumbers_all_partitions_of_a_burst(loop: asyncio.AbstractEventLoop) -> None:
+    world = BatcherModel(loop, 5, 1 << 16, partitions=50)
+    world.publish_many(list(range(1, 201)))
+    world.idle(list(range(25)))
+    world.publish_many(list(range(1, 201)))
+    world.round([""])
+    world.round([""])
+    assert world.calls[1][1].result()
+    world.check()
+
+
+@pytest.mark.parametrize("partitions", [1, 3])
+def test_a_batch_that_was_stored_and_then_forgotten_is_not_stored_again(
+    loop: asyncio.AbstractEventLoop, partitions: int
+) -> None:
+    """The answer is lost, and the client's machine sleeps for a week."""
+    world = BatcherModel(loop, 5, 1 << 16, partitions)
+    world.publish_many(list(range(1, 13)))
+    world.run_down()
+    world.publish_many(list(range(1, 13)))
+    world.round(["unknown, stored"])
+    world.forget([0, 1, 2])
+    world.run_down()
+    world.check()
+    assert isinstance(world.calls[1][1].exception(), OutcomeUnknownError)
+
+
 def test_partitions_share_requests_again_after_one_began_a_new_epoch(
     loop: asyncio.AbstractEventLoop,
 ) -> None:

@@ -71,6 +71,19 @@ def test_every_record_is_stored_once_and_in_order(
     asyncio.run(run())
 
 
+async def test_a_burst_of_a_forgotten_producer_is_stored_although_answers_are_slow(monkeypatch) -> None:
+    """Each partition has a request of its own, and no answer arrives in the usual time after a refusal."""
+    monkeypatch.setattr("holdfast.client.publishing.producer._DRAIN_SECONDS", 0)
+    monkeypatch.setattr("holdfast.client.publishing.batcher._MAX_REQUEST_BATCHES", 1)
+    values = [b"%d" % number for number in range(200)]
+    async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints) as bus:
+        await bus.create_topic("t", partitions=12)
+        await bus.publish_many("t", values[:100], values[:100])
+        cluster.broker("t").rows.clear()
+        await bus.publish_many("t", values[100:], values[100:])
+        stored_once_and_in_order(cluster, "t", values)
+
+
 async def test_publish_many_and_send_survive_faults() -> None:
     async with FakeCluster(2) as cluster, holdfast.connect(cluster.endpoints, batch_bytes=500) as bus:
         await bus.create_topic("t", partitions=2)
