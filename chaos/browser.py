@@ -6,8 +6,10 @@ import os
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING
 
-from playwright.async_api import Browser, async_playwright
+if TYPE_CHECKING:
+    from playwright.async_api import Browser
 
 #: With these flags Chromium contacts no host by itself.
 _FLAGS = (
@@ -33,6 +35,8 @@ async def chromium() -> AsyncIterator[Browser]:
     Raises:
         FileNotFoundError: none is installed.
     """
+    from playwright.async_api import async_playwright  # noqa: PLC0415  (`make test` does not install it.)
+
     path = find_chromium()
     if path is None:
         raise FileNotFoundError("Chromium is not installed; run scripts/chromium.sh as root, or set CHROMIUM")

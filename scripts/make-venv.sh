@@ -1,6 +1,6 @@
 #!/bin/sh
 # Make .venv (when it is missing) and install Holdfast into it with exact versions.
-# usage: scripts/make-venv.sh PYTHON VENV runtime|dev
+# usage: scripts/make-venv.sh PYTHON VENV runtime|dev|slow-tests
 set -eu
 wanted=$1
 venv=$2
@@ -47,17 +47,22 @@ install() {
     --constraint constraints.txt "$@"
 }
 
-# The pinned pip first: older ones cannot constrain what builds use.
-install "updating pip" --no-compile pip setuptools
 # An editable install warns that folders beside it may be mistaken for the package; ours are links to it.
 export PYTHONWARNINGS=ignore
+if [ "$packages" = slow-tests ]; then
+  # This step follows the step `dev`. Tests import few of these packages' modules, so none is compiled ahead.
+  install "installing the large packages of the slow tests (800 MB)" --no-compile \
+    --build-constraint constraints.txt --editable '.[dev,slow-tests]'
+  exit
+fi
+# The pinned pip first: older ones cannot constrain what builds use.
+install "updating pip" --no-compile pip setuptools
 if [ "$packages" = runtime ]; then
   # The demo imports few of these packages' modules, and Python compiles those when it needs them.
   install "installing Holdfast" --no-compile --build-constraint constraints.txt --editable .
   exit
 fi
-install "installing Holdfast and the tools for development (1.6 GB, a minute or two)" \
+install "installing Holdfast and the tools for development (700 MB, about a minute)" \
   --build-constraint constraints.txt --editable '.[dev]'
-# Generated code refuses a protobuf or grpcio that is older than its compiler, so the compiler is old.
-# It compiles without those two packages, and --no-deps lets the tests run on their newest versions.
+# The old compiler asks for an old protobuf, but does not need it. With --no-deps, the tests run on a new one.
 install "installing the protobuf compiler" --no-deps grpcio-tools

@@ -7,7 +7,7 @@ import sys
 import tomllib
 from pathlib import Path
 
-_FOR_DEVELOPERS = ("dev", "bench")
+_FOR_DEVELOPERS = ("dev", "slow-tests", "bench")
 
 project = tomllib.loads(Path(sys.argv[1]).read_text())["project"]
 print(*project["dependencies"], sep="\n")

@@ -35,4 +35,4 @@ def test_the_advice_names_the_packages_of_the_extra_for_the_installer(
 def test_the_manual_lists_the_extras_for_users():
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     (line,) = re.findall("The extras are .*", (ROOT / "docs/build/connecting.md").read_text())
-    assert set(re.findall("`(.+?)`", line)) == set(extras) - {"dev", "bench"}
+    assert set(re.findall("`(.+?)`", line)) == set(extras) - {"dev", "slow-tests", "bench"}

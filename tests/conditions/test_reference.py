@@ -14,9 +14,6 @@ from .kit import at_once, stepwise
 if sys.version_info >= (3, 15):
     pytest.skip("the reference implementation has no build for this Python", allow_module_level=True)
 
-from cel_expr_python import cel
-
-REFERENCE = cel.NewEnv(variables=dict.fromkeys(("key", "headers", "topic", "json"), cel.Type.DYN))
 #: The library takes no timestamp as a variable, so it gets the event time as a literal.
 NOON, NOON_US = "timestamp('2026-01-31T12:00:00Z')", 1_769_860_800_000_000
 
@@ -72,6 +69,20 @@ CONDITIONS = st.recursive(
 )
 
 
+@pytest.fixture(scope="module")
+def reference():
+    """Return a function that evaluates a condition with the reference implementation."""
+    from cel_expr_python import cel
+
+    environment = cel.NewEnv(variables=dict.fromkeys(("key", "headers", "topic", "json"), cel.Type.DYN))
+
+    def evaluate(text, **data):
+        result = environment.compile(text, disable_check=True).eval(data=data)
+        return result.value() if result.type() == cel.Type.BOOL else "error"
+
+    return evaluate
+
+
 @pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(
@@ -80,7 +91,7 @@ CONDITIONS = st.recursive(
     st.dictionaries(NAMES, TEXTS),
     st.dictionaries(NAMES, VALUES) | VALUES,
 )
-def test_results_equal_those_of_the_reference(texts, key, headers, value):
+def test_results_equal_those_of_the_reference(reference, texts, key, headers, value):
     pairs = [(name, text.encode()) for name, text in headers.items()]
     subject = Subject("a", key.encode(), json.dumps(value).encode(), pairs, NOON_US)
     for text in texts:
@@ -90,6 +101,5 @@ def test_results_equal_those_of_the_reference(texts, key, headers, value):
             ours = "error"
         condition = Condition(text.replace("NOW", "timestamp"))
         assert stepwise(condition, subject) == at_once(condition, subject), text
-        program = REFERENCE.compile(text.replace("NOW", NOON), disable_check=True)
-        result = program.eval(data={"key": key, "headers": headers, "topic": "a", "json": value})
-        assert ours == (result.value() if result.type() == cel.Type.BOOL else "error"), text
+        theirs = reference(text.replace("NOW", NOON), key=key, headers=headers, topic="a", json=value)
+        assert ours == theirs, text

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import sys
 from importlib.resources import files
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from grpc_tools import protoc
 from holdfast.chaos import released
 from holdfast.errors import NoLeaderError
 from holdfast.rpc.node.status import to_status
+from scripts import proto
 
 ROOT = Path(__file__).resolve().parents[2]
 PUBLIC = ROOT / "proto"
@@ -65,6 +67,22 @@ def test_the_shipped_files_decode_every_detail_of_an_error(tmp_path) -> None:
     assert (info.domain, info.reason) == ("holdfast", "NO_LEADER")
     assert retry.HasField("retry_delay")
     assert request.field_violations[0].field == "topic"
+
+
+@pytest.mark.slow
+def test_a_newer_compiler_finds_a_changed_descriptor_but_writes_nothing(tmp_path, monkeypatch) -> None:
+    kept = shutil.copytree(ROOT / proto.PACKAGE, tmp_path / proto.PACKAGE) / "records_pb2.py"
+    monkeypatch.setattr(proto, "ROOT", tmp_path)
+    monkeypatch.setattr(proto, "version", lambda _: "1.85.1")
+    monkeypatch.setattr(sys, "argv", ["proto.py"])
+    kept.write_text(in_another_style := kept.read_text() + "# Another compiler has another style.\n")
+    assert proto.main() == 0
+    assert kept.read_text() == in_another_style
+
+    kept.write_text(stale := in_another_style.replace("ttempts", "ttempt_"))
+    with pytest.raises(SystemExit, match=r"stale: records_pb2\.py; only grpcio-tools 1\.71\.0"):
+        proto.main()
+    assert kept.read_text() == stale
 
 
 @pytest.fixture(scope="module")

@@ -34,7 +34,8 @@ def test_every_direct_dependency_is_pinned_within_its_range() -> None:
     lines = (ROOT / "constraints.txt").read_text().splitlines()
     pins = dict(line.partition(";")[0].split("==") for line in lines if "==" in line)
     versions = {_canonical(name): Version(version) for name, version in pins.items()}
-    wanted = [*PROJECT["dependencies"], *PROJECT["optional-dependencies"]["dev"]]
+    extras = PROJECT["optional-dependencies"]
+    wanted = [*PROJECT["dependencies"], *extras["dev"], *extras["slow-tests"]]
     for requirement in map(Requirement, wanted):
         assert versions[_canonical(requirement.name)] in requirement.specifier, requirement
 
@@ -107,15 +108,17 @@ def test_the_newest_feature_level_is_that_of_this_release() -> None:
     assert releases[-1] <= Version(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"])
 
 
-def test_the_demo_installs_no_tools_for_development():
+def test_each_target_installs_only_what_it_needs():
     environment = {"PATH": os.environ["PATH"]}  # This keeps the options of an outer make away.
 
     def planned(target):
         # -B plans each step as in a fresh clone, and -n runs none.
-        return subprocess.check_output(["make", "-nB", target], cwd=ROOT, env=environment, text=True)
+        steps = subprocess.check_output(["make", "-nB", target], cwd=ROOT, env=environment, text=True)
+        return re.findall(r"make-venv.sh .* ([\w-]+)", steps)
 
-    assert re.findall(r"make-venv.sh .* (\w+)", planned("demo")) == ["runtime"]
-    assert re.findall(r"make-venv.sh .* (\w+)", planned("test-quick")) == ["dev"]
+    assert planned("demo") == ["runtime"]
+    assert planned("test-quick") == ["dev"]
+    assert planned("test-slow-real") == ["dev", "slow-tests"]
 
 
 def test_no_test_file_imports_from_another() -> None:

@@ -6,7 +6,6 @@ import asyncio
 import re
 
 import pytest
-from playwright.async_api import expect
 
 import holdfast
 from holdfast.chaos.browser import chromium, find_chromium
@@ -23,6 +22,12 @@ pytestmark = [
 
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)</script>"
 PATIENCE_MS = 90_000
+
+
+def expect(locator):
+    from playwright import async_api
+
+    return async_api.expect(locator)
 
 
 async def go(page, name):

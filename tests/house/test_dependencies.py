@@ -1,0 +1,66 @@
+"""The pinned packages need no compiler, and the ranges of the dependencies have not grown old."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
+from packaging.utils import canonicalize_name
+
+pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+
+ROOT = Path(__file__).resolve().parents[2]
+INSTALL = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
+#: This package is published only as source, but it is pure Python.
+WITHOUT_WHEEL = "pysyncobj"
+#: These tests run again on the newest release of a package whose private or experimental parts we use.
+ON_THE_NEWEST = {
+    "grpcio": ["tests/client/e2e/test_programs.py", "tests/handlers/e2e/test_child_processes.py"],
+    "jsonschema-rs": ["tests/schemas", "--ignore=tests/schemas/e2e", "-m", "not release"],
+}
+
+
+@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14"])
+def test_the_pinned_packages_have_wheels(python, tmp_path):
+    lines = (ROOT / "constraints.txt").read_text().splitlines()
+    pins = [
+        f"{pin.name}{pin.specifier}"
+        for pin in (Requirement(line) for line in lines if not line.startswith("#"))
+        if pin.name != WITHOUT_WHEEL and (not pin.marker or pin.marker.evaluate({"python_version": python}))
+    ]
+    options = ["--dry-run", "--no-deps", "--only-binary=:all:", f"--python-version={python}"]
+    subprocess.run([*INSTALL, *options, "--target", tmp_path, *pins], check=True)
+
+
+def test_no_upper_bound_keeps_users_from_a_newer_release(tmp_path):
+    """After a failure, test the named release, and raise its bound. Only an exact pin is left as it is."""
+    listing = [sys.executable, ROOT / "scripts/requirements.py", ROOT / "pyproject.toml"]
+    ranges = subprocess.check_output(listing, text=True).splitlines()
+    unbounded = list(map(Requirement, ranges))
+    for each in unbounded:
+        each.specifier = SpecifierSet(",".join(str(it) for it in each.specifier if "<" not in it.operator))
+    report = tmp_path / "report.json"
+    options = ["--dry-run", "--ignore-installed", "--prefer-binary", "--report", report]
+    subprocess.run([*INSTALL, *options, *map(str, unbounded)], check=True)
+
+    chosen = (each["metadata"] for each in json.loads(report.read_text(encoding="utf-8"))["install"])
+    newest = {canonicalize_name(each["name"]): each["version"] for each in chosen}
+    excluded = {
+        str(each): version
+        for each in map(Requirement, ranges)
+        if (version := newest.get(canonicalize_name(each.name))) and version not in each.specifier
+    }
+    assert "grpcio" in newest
+    assert excluded == {}
+
+
+@pytest.mark.parametrize("package", ON_THE_NEWEST)
+def test_holdfast_works_on_the_newest_release(package, tmp_path):
+    subprocess.run([*INSTALL, "--no-deps", "--only-binary=:all:", "--target", tmp_path, package], check=True)
+    environment = os.environ | {"PYTHONPATH": str(tmp_path)}
+    command = [sys.executable, "-m", "pytest", "-q", *ON_THE_NEWEST[package]]
+    subprocess.run(command, cwd=ROOT, env=environment, check=True)
