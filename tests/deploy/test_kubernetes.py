@@ -132,6 +132,7 @@ def add(pods, member):
             assert [record.value for record in own.replay("t")] == [b"kept"]
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_scaling_recovery_and_restore(five_pods, pods, tmp_path):

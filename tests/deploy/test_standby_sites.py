@@ -66,6 +66,7 @@ def wait_for(site, values, *, voters):
             eventually_sync(lambda: [record.value for record in own.replay("orders")] == values)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_set_up_switch_disaster_and_the_way_back(east, west, tmp_path, capsys, monkeypatch):

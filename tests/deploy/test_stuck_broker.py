@@ -67,6 +67,7 @@ def wait_for_stack(home, heading):
     )
 
 
+@pytest.mark.release(but=["engine"])
 @pytest.mark.parametrize("thread", ["event loop", "engine"])
 async def test_clients_carry_on_without_a_stuck_leader(start, tmp_path, thread):
     brokers = start(3)

@@ -62,6 +62,7 @@ def test_the_billing_service_passes_its_own_tests():
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_billing_service_with_the_commands_of_its_docstring(broker, environment, tmp_path):
     source, log = (EXAMPLES / "billing/__init__.py").read_text(), tmp_path / "log"

@@ -95,6 +95,7 @@ def test_messages_go_there_and_back_through_a_killed_bridge(kafka, broker, envir
         assert len(list(bus.replay("copy"))) == COUNT
 
 
+@pytest.mark.release
 def test_two_bridges_copy_each_message_once_through_a_restore_and_a_seek(
     kafka, cluster, broker, environment, tmp_path
 ):

@@ -38,6 +38,7 @@ def test_the_example_passes_its_own_tests(database):
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_example_runs_with_the_commands_of_its_readme(database, environment, tmp_path):
     migrate, apply, api, relay, worker = COMMANDS

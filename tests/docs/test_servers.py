@@ -137,6 +137,7 @@ def test_gunicorn(broker: str, environment: dict[str, str], tmp_path: Path) -> N
         assert "Traceback" not in "".join(server.said)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_celery(broker: str, environment: dict[str, str], tmp_path: Path) -> None:
     pytest.importorskip("celery", reason="make installs it")

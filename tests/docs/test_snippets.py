@@ -43,10 +43,17 @@ def snippets(document: Path) -> list[Snippet]:
     return found
 
 
+#: The examples of these pages take long, and the tests of their features run the same calls and commands.
+LONG_PAGES = {"backup", "conditions", "delays", "repartitioning", "retries", "routes"}
+WITH_SNIPPETS = [
+    pytest.param(each, marks=[pytest.mark.release] if each.stem in LONG_PAGES else [])
+    for each in DOCUMENTS
+    if snippets(each)
+]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "document", [d for d in DOCUMENTS if snippets(d)], ids=lambda d: str(d.relative_to(ROOT))
-)
+@pytest.mark.parametrize("document", WITH_SNIPPETS, ids=lambda d: str(d.relative_to(ROOT)))
 def test_snippets_run(
     request: pytest.FixtureRequest, document: Path, tmp_path: Path, broker: str, environment: dict[str, str]
 ) -> None:

@@ -74,6 +74,7 @@ class Site:
         eventually_sync(condition, explain=self.log.read_text)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(postgres.find() is None, reason=postgres.MISSING)

@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = (
     "start/quickstart.md",
     "start/first-service.md",
-    pytest.param("start/django.md", marks=pytest.mark.release),
+    "start/django.md",
     "operate/upgrading.md",
     "operate/brokers.md",
     "operate/snapshots.md",
@@ -147,6 +147,7 @@ def database(name, monkeypatch):
         yield
 
 
+@pytest.mark.release(but=["start/quickstart.md", "start/first-service.md"])
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.usefixtures("database")

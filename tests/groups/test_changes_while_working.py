@@ -29,6 +29,7 @@ def test_a_group_keeps_its_guarantees_while_an_operator_changes_it(seed: int) ->
     assert run(_plan(seed)).violations == ()
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_seeds_cover_every_operator_action() -> None:
     """The guarantees would also hold in a run in which the operator does nothing."""

@@ -28,6 +28,7 @@ def test_members_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(replace(make_plan(seed, changes=False), guests=("workers",))).violations == ()
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_seeds_cover_every_outcome_and_member_deaths() -> None:
     """The guarantees would also hold in a run without failures."""
@@ -68,6 +69,7 @@ def test_a_group_is_judged_although_its_members_die_at_their_start(guest, monkey
         began.front.close()
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     plan = replace(make_plan(7, changes=False), guests=("workers",))

@@ -31,6 +31,7 @@ def test_receive_callers_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(replace(make_plan(seed), guests=("callers",))).violations == ()
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_seeds_cover_repeated_calls_every_outcome_and_refusals() -> None:
     """The guarantees would also hold in a run without these cases."""

@@ -77,6 +77,7 @@ def test_quick_handlers_get_runs_and_a_changing_prefetch(monkeypatch: pytest.Mon
     assert seen["shrunk"]
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [13, 24])
 def test_the_same_seed_gives_the_same_trace(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -46,6 +46,7 @@ def state_and_parent(pid):
     return state, int(parent)
 
 
+@pytest.mark.release(but=["True"])
 @both_ways
 def test_a_broker_takes_signals_and_reports_its_end(tmp_path, forked):
     with LocalCluster(tmp_path, size=1, cluster_id="mine") as cluster:
@@ -73,6 +74,7 @@ def test_a_broker_takes_signals_and_reports_its_end(tmp_path, forked):
         assert "SIGTERM: stopping" in broker.log_tail(1000)
 
 
+@pytest.mark.release(but=["True"])
 @both_ways
 def test_a_command_has_its_own_streams_folder_and_variables(endpoint, tmp_path, forked):
     def run(*words, stdin=b"", **variables):

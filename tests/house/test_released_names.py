@@ -106,6 +106,7 @@ def test_the_comparison_finds_each_kind_of_break(now, refused):
     assert list(refused_calls(parameters(lambda a, b=1, *, c=1: None), parameters(now))) == refused
 
 
+@pytest.mark.release(but=[released.LAST_RELEASE])
 @pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
 def test_exported_names_keep_their_released_members_and_parameters(release):

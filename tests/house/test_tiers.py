@@ -67,6 +67,16 @@ def test_the_targets_of_the_makefile_divide_the_tests(project):
 
 
 @pytest.mark.slow
+def test_each_half_of_the_slow_tests_imports_only_its_own_files(project):
+    (project / "tests/e2e").mkdir()
+    (project / "tests/e2e/test_b.py").write_text("raise ImportError\n")
+    assert run(project, "-m", "slow and not real_time")
+    (project / "tests/e2e/test_b.py").write_text("def test_real(): pass\n")
+    (project / "tests/test_a.py").write_text("raise ImportError\n")
+    assert run(project, "-m", "slow and real_time")
+
+
+@pytest.mark.slow
 def test_the_workers_of_xdist_report_every_test_and_its_written_mark(project):
     measured = run(project, "-n1")
     assert len(measured) == 7

@@ -27,6 +27,7 @@ def test_members_keep_their_guarantees_with_poison_records(seed: int, guest: str
     assert run(_plan(seed, guest)).violations == ()
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_seeds_cover_crashes_retries_and_dead_letters() -> None:
     """The guarantees would also hold in a run in which no member dies."""
@@ -46,6 +47,7 @@ def test_the_seeds_cover_crashes_retries_and_dead_letters() -> None:
     assert attempts[2] > 5
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_seeds_cover_at_most_once_deliveries() -> None:
     """The guarantees would also hold in a run without deliveries."""
@@ -58,6 +60,7 @@ def test_the_seeds_cover_at_most_once_deliveries() -> None:
     assert handed > 100
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("guest", ["poisoned", "once"])
 def test_the_same_seed_gives_the_same_trace(guest: str) -> None:

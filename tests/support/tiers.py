@@ -49,6 +49,10 @@ def _is_e2e(test):
     return "e2e" in test.partition("::")[0].split("/")
 
 
+def _is_real_time(test):
+    return bool(REAL_TIME_FOLDERS.intersection(test.partition("::")[0].split("/")))
+
+
 def _seconds_without_a_core():
     """Return how long this thread has waited for a core so far. Only Linux tells."""
     file = Path("/proc/thread-self/schedstat")
@@ -122,15 +126,18 @@ def pytest_configure(config):
 
 
 def pytest_ignore_collect(collection_path, config):
-    """Spare `make test` the files of slow tests on real brokers, which import large libraries."""
-    is_e2e_file = collection_path.parent.name == "e2e" and collection_path.match("test_*.py")
-    if (
-        is_e2e_file
-        and config.option.markexpr == "not slow"
-        and "mark.quick" not in collection_path.read_text()
-    ):
-        return True
-    return None
+    """Spare `make test` and each half of `make test-slow` the files in which they would select no test."""
+    if not (collection_path.match("test_*.py") and collection_path.is_relative_to(config.rootpath)):
+        return None
+    selection = config.option.markexpr
+    if selection == "not slow":
+        is_needless = collection_path.parent.name == "e2e" and "mark.quick" not in collection_path.read_text()
+    elif _is_real_time(collection_path.relative_to(config.rootpath).as_posix()):
+        is_needless = selection.endswith(" and not real_time")
+    else:
+        is_needless = selection.endswith(" and real_time")
+    # With False, pytest would no longer ask its own rules, such as that of --ignore.
+    return is_needless or None
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -146,7 +153,7 @@ def pytest_collection_modifyitems(config, items):
     for item, marks in zip(items, tiers, strict=True):
         for mark in marks:
             item.add_marker(mark)
-        if REAL_TIME_FOLDERS.intersection(item.nodeid.partition("::")[0].split("/")):
+        if _is_real_time(item.nodeid):
             item.add_marker("real_time")
     # The quick tests with time limits of their own are the longest, so none of them may run last and alone.
     items.sort(key=lambda item: not (item.get_closest_marker("quick") and item.get_closest_marker("timeout")))

@@ -36,6 +36,7 @@ def test_transactions_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(_plan(seed)).violations == ()
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_seeds_cover_committed_refused_and_repeated_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The guarantees would also hold in a run without these cases."""
@@ -68,6 +69,7 @@ def test_the_seeds_cover_committed_refused_and_repeated_transactions(monkeypatch
     assert sum(shared) > 50, "transactions share requests"
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     assert run(_plan(7)).trace == run(_plan(7)).trace

@@ -20,6 +20,7 @@ def values_at(broker):
         return sorted(each.value for each in bus.replay("t", linearizable=True))
 
 
+@pytest.mark.release
 @pytest.mark.timeout(240)
 @pytest.mark.usefixtures("released_tree")
 def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path):

@@ -141,6 +141,7 @@ def long_history(records: int, ordering: str) -> History:
     return History([*events, *at_rest(records)])
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("ordering", ["key", "partition", "none"])
 def test_the_checker_is_fast_enough_for_long_histories(ordering: str) -> None:

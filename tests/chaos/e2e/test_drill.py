@@ -26,6 +26,7 @@ def test_leader_kill(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None
     assert line in report.read_text()
 
 
+@pytest.mark.release
 @pytest.mark.slow
 async def test_a_history_that_lacks_a_record_is_not_passed(tmp_path: Path) -> None:
     drill = LeaderKill()

@@ -26,6 +26,7 @@ _LINE = (
 )
 
 
+@pytest.mark.release(but=["exactly-once"])
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["exactly-once", "exactly-once-postgres"])
 def test_every_effect_happens_exactly_once(

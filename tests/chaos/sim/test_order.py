@@ -131,6 +131,7 @@ def test_some_plans_have_an_order_and_earlier_draws_do_not_change() -> None:
     assert (plan.storm, len(plan.faults)) == (8.781076064776347, 70)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("share", [0.5, 1.0])
 def test_a_run_in_a_drawn_order_is_deterministic(share: float) -> None:

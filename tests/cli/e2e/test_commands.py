@@ -388,6 +388,7 @@ def test_help_and_version_need_no_broker_and_little_time(holdfast: Holdfast) -> 
 # -- three local brokers -------------------------------------------------------------
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.not_with_secure("`holdfast up` starts plain brokers; test_up_secure.py has the others")
 def test_up_and_down(holdfast: Holdfast, tmp_path: Path) -> None:

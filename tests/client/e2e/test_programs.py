@@ -71,6 +71,7 @@ asyncio.run(main())
     assert "2000 records are not acknowledged and may be lost" in done.stderr
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_a_program_ends_soon_when_the_cluster_is_away(program: Program) -> None:
     done = program("""

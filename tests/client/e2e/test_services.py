@@ -20,7 +20,7 @@ from holdfast.testing import embedded_broker_sync
 from .failing_broker import FAILURES, failing_broker
 
 pytestmark = [
-    pytest.mark.release(but=["typescript-secure-balancer"]),
+    pytest.mark.release(but=["typescript"]),
     pytest.mark.timeout(900),
     pytest.mark.not_with_secure("the drill has its own option for that"),
 ]

@@ -51,6 +51,7 @@ async def proxy(folder, console_url, more=""):
             yield http
 
 
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(find_chromium() is None, reason="Chromium is missing: run scripts/chromium.sh")
 async def test_an_event_source_outlasts_the_broker_and_the_console_and_stops_at_the_end(

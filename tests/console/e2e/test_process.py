@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("the console has no 
 HERE = Path(__file__).parent
 
 
+@pytest.mark.release
 @pytest.mark.timeout(600)
 def test_schemathesis_finds_nothing(endpoint, tmp_path):
     with holdfast.connect_sync(endpoint, context="") as bus:

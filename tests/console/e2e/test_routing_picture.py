@@ -61,6 +61,7 @@ async def check_picture(page, count):
         assert boxes[0]["height"] >= (46 if width >= 1400 else 33)
 
 
+@pytest.mark.release
 async def test_the_picture_fits_the_window(tmp_path):
     with LocalCluster(tmp_path, size=1) as cluster, running_console(cluster.endpoints) as console:
         async with holdfast.connect(cluster.endpoints) as bus, chromium() as browser:

@@ -30,6 +30,7 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from holdfast.rpc.node.clock import SystemClock
+from holdfast.rpc.process import server
 from holdfast.v1 import bus_pb2
 from tests.support.brokers import connect_to
 from tests.support.delivery_kit import PATIENCE, leader_of, single, three
@@ -480,8 +481,13 @@ async def test_a_running_record_of_a_killed_process_loses_an_attempt(tmp_path: P
 
 
 @pytest.mark.slow
-async def test_a_frozen_process_keeps_its_partitions_for_20_seconds_at_most(tmp_path: Path) -> None:
+@pytest.mark.release(but=["5"])
+@pytest.mark.parametrize("haste", [1, 5])
+async def test_a_frozen_process_keeps_its_partitions_for_20_seconds_at_most(tmp_path, monkeypatch, haste):
     """Its machine still confirms what is sent to it; nobody but its process can answer a ping."""
+    pings = ("grpc.keepalive_time_ms", "grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms")
+    options = tuple((name, value // haste if name in pings else value) for name, value in server.OPTIONS)
+    monkeypatch.setattr(server, "OPTIONS", options)
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
         definition = GroupDefinition(topics=["orders"], ack_timeout=5.0, retry=Retry(initial=0.01))
@@ -496,7 +502,7 @@ async def test_a_frozen_process_keeps_its_partitions_for_20_seconds_at_most(tmp_
             second = bus.join("billing")
             process.send_signal(signal.SIGSTOP)
             # A machine that is busy adds what it likes; without pings of the broker it takes a minute.
-            async with asyncio.timeout(20.0 + 25.0):
+            async with asyncio.timeout(20.0 / haste + 25.0):
                 (again, *_) = await second.take(10)
             assert (again.offset, again.attempt) == (0, 1)  # It held two records, so neither is charged.
             again.ack()

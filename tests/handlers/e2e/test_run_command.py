@@ -154,6 +154,7 @@ def test_probes_without_a_host_listen_on_both_versions_of_ip():
             assert httpx.get(f"http://{host}:{port}/healthz", trust_env=False).status_code == 200
 
 
+@pytest.mark.release(but=["connect({})-True", "connect_sync({})-False"])
 @pytest.mark.slow
 @pytest.mark.parametrize("brokers_come", [True, False])
 @pytest.mark.parametrize("client", ["connect({})", "connect_sync({})", "connect_sync({}, lazy=True)"])

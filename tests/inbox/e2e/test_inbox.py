@@ -100,6 +100,7 @@ def lives(kind: str, target: str, folder: Path, *more: str) -> None:
     assert run(kind, target, folder, "", 0, *more) == 0
 
 
+@pytest.mark.release(but=["sqlite"])
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["sqlite", "sqlalchemy"])
 def test_a_killed_consumer_has_each_effect_once_in_sqlite(kind: str, tmp_path: Path) -> None:
@@ -108,6 +109,7 @@ def test_a_killed_consumer_has_each_effect_once_in_sqlite(kind: str, tmp_path: P
     assert effects(kind, target) == (list(range(RECORDS)), sum(range(RECORDS)))
 
 
+@pytest.mark.release(but=["postgres"])
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["postgres", "sqlalchemy"])
 def test_a_killed_consumer_has_each_effect_once_in_postgres(

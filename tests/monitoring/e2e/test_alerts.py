@@ -119,6 +119,7 @@ async def test_a_lost_majority(watched: Watched, tmp_path: Path) -> None:
     watched.expect("HoldfastNoLeader", tmp_path)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 async def test_a_full_quota(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints, delivery_timeout=5) as bus:
@@ -136,6 +137,7 @@ async def test_a_full_quota(watched: Watched, tmp_path: Path) -> None:
     watched.expect("HoldfastStorageFull", tmp_path)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 async def test_a_table_that_fills(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
@@ -169,6 +171,7 @@ async def test_the_first_dead_letter(watched: Watched, tmp_path: Path) -> None:
     watched.expect("HoldfastDeadLetters", tmp_path)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 async def test_a_killed_consumer(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
@@ -190,6 +193,7 @@ async def test_a_killed_consumer(watched: Watched, tmp_path: Path) -> None:
             consumer.wait(10)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 async def test_a_replay_that_waits_until_retention_overtakes_it(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
@@ -207,6 +211,7 @@ async def test_a_replay_that_waits_until_retention_overtakes_it(watched: Watched
     watched.expect("HoldfastReplayMissed", tmp_path)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 async def test_an_archive_that_is_not_mounted(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
@@ -222,6 +227,7 @@ async def test_an_archive_that_is_not_mounted(watched: Watched, tmp_path: Path) 
     watched.expect("HoldfastArchiveFails", tmp_path)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 async def test_a_lost_object(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:

@@ -147,6 +147,7 @@ def wait_told(cluster: LocalCluster, level: int) -> None:
         wait_until(cluster, told)
 
 
+@pytest.mark.release(but=[str(FIRST), str(LATEST - 1)])
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize(
     "level",
