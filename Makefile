@@ -68,11 +68,12 @@ test-quick: $(READY) ### the quick tests without the checks
 	HOLDFAST_SIM_SEED= $(PYTEST) -m "not slow" $(PYTEST_ARGS)
 
 NEW_SEED = $(shell $(BIN)/python -c 'import random; print(random.randrange(10**6, 10**9))')
+SEEDED = HOLDFAST_SIM_SEED=$(or $(SEED),$(HOLDFAST_SIM_SEED),$(NEW_SEED))
 
 # Tests of real brokers lose races if two of them share a core, but they wait for half of their time.
 # The other slow tests use that time, at a low priority.
 test-slow: $(COMPLETE) ## the slow tests with new random inputs, and some tests again on secure brokers: [SEED=s]
-	@HOLDFAST_SIM_SEED=$(or $(SEED),$(HOLDFAST_SIM_SEED),$(NEW_SEED)) $(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) test-slow-real test-slow-virtual
+	@$(SEEDED) $(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) test-slow-real test-slow-virtual
 
 # pytest exits with 5 if PYTEST_ARGS select only tests of the other half.
 UNLESS_EMPTY = $(if $(PYTEST_ARGS),|| [ $$? -eq 5 ])
@@ -84,8 +85,8 @@ test-slow-real: $(COMPLETE) ### the slow tests with real servers
 test-slow-virtual: $(COMPLETE) ### the other slow tests, and the quick properties again with new examples
 	nice -n 3 $(PYTEST) -m "(slow or hypothesis) and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
-release-check: $(COMPLETE) ### the long tests of tools, packaging, other languages and Compose, which CI only samples
-	$(PYTEST) -m "release" $(PYTEST_ARGS)
+release-check: $(COMPLETE) ### the long tests, which CI only samples, and all properties, with new random inputs: [SEED=s]
+	$(SEEDED) $(PYTEST) -m "release or hypothesis" --timeout=600 $(PYTEST_ARGS)
 
 durations: $(READY) ### record which tests were slow in the last `make test` and `make test-slow`
 	$(BIN)/python -m tests.support.tiers $(DURATIONS)/test-quick.json $(DURATIONS)/test-slow-*.json
@@ -136,8 +137,8 @@ bench: bench-compare ## Holdfast beside other systems; bench-NAME runs another b
 bench-%: $(COMPLETE)
 	@$(BIN)/python -m benchmarks $* $(BENCH_ARGS)
 
-sim: $(READY) ## simulate clusters under seeded faults: SEEDS=n [SEED=s] [SABOTAGE=name] [PLAN=file]
-	@PYTHONHASHSEED=0 $(BIN)/python -m holdfast.chaos.sim --jobs $(JOBS) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(SEED),--seed $(SEED)) $(if $(PLAN),--plan $(PLAN)) $(if $(SABOTAGE),--sabotage $(SABOTAGE)) $(SIM_ARGS)
+sim: $(READY) ## simulate clusters under the faults of new seeds: SEEDS=n [SEED=s] [SABOTAGE=name] [PLAN=file]
+	@PYTHONHASHSEED=0 $(BIN)/python -m holdfast.chaos.sim --jobs $(JOBS) --seeds $(or $(SEEDS),$(if $(SEED),1,100)) --seed $(or $(SEED),$(NEW_SEED)) $(if $(PLAN),--plan $(PLAN)) $(if $(SABOTAGE),--sabotage $(SABOTAGE)) $(SIM_ARGS)
 
 DRILL_ARGS ?=
 DRILL = @$(BIN)/python -m holdfast.chaos.drills $(if $(REPEAT),--repeat $(REPEAT)) $(if $(SEED),--seed $(SEED)) \

@@ -21,7 +21,7 @@ jobs:
   test:
     name: Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
@@ -40,6 +40,6 @@ jobs:
       - name: Install the system packages, which need root
         run: sudo apt-get -q update && sudo scripts/postgres.sh && sudo scripts/chromium.sh
       - run: .ci/run python${{ matrix.python }}
-      - name: Run the long tests, of which CI has only samples
+      - name: Run the long tests, of which CI has only samples, and search with new seeds
         if: matrix.python == '3.11' && (github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch')
-        run: make release-check
+        run: make -k release-check sim SEEDS=1000

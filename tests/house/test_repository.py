@@ -121,6 +121,18 @@ def test_each_target_installs_only_what_it_needs():
     assert planned("test-slow-real") == ["dev", "slow-tests"]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("target", ["sim", "release-check"])
+def test_a_search_draws_a_new_seed_unless_one_is_named(target):
+    def seed(*variables):
+        command = ["make", "-n", target, *variables]
+        steps = subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
+        return re.search(r"(?:--seed |SIM_SEED=)(\d+)", steps)[1]
+
+    assert seed() != seed()
+    assert seed("SEED=7") == "7"
+
+
 def test_no_test_file_imports_from_another() -> None:
     statement = re.compile(r"^\s*(from|import) (tests|\.)[\w.]*( import )?\btest_", re.MULTILINE)
     assert [path for path in (ROOT / "tests").rglob("*.py") if statement.search(path.read_text())] == []
