@@ -377,6 +377,35 @@ os._exit(0)
     assert ("older than 1.80" in done.stdout) == calling
 
 
+def test_importing_holdfast_alone_leaves_grpcio_unchanged(program: Program) -> None:
+    done = program("""
+assert "grpc" not in sys.modules
+from grpc._cython import cygrpc
+before = dict(vars(cygrpc))
+import holdfast.errors, holdfast.headers, holdfast.conditions
+assert vars(cygrpc) == before
+holdfast.connect
+print([name for name, value in vars(cygrpc).items() if before.get(name) is not value])
+""")
+    assert (done.stdout, done.stderr) == ("['threading']\n", "")
+
+
+@pytest.mark.parametrize("imports", ["from holdfast import Retry", ""], ids=["in time", "too late"])
+def test_the_patch_covers_a_channel_that_is_older_than_the_first_client(program: Program, imports) -> None:
+    """An ordinary poller crashes only some children, so the test looks for the warning of that poller."""
+    done = program(f"""{imports}
+import grpc
+async def main():
+    async with grpc.aio.insecure_channel(A), holdfast.connect(A):
+        if not os.fork():
+            os._exit(0)
+        os.wait()
+asyncio.run(main())
+""")
+    assert done.returncode == 0, done.stderr
+    assert ("may crash the child" in done.stderr) == (not imports)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("switch", ["1", "0"])
 def test_the_patch_is_checked_unless_it_is_switched_off(program: Program, switch: str) -> None:
