@@ -206,15 +206,24 @@ def test_no_two_metrics_share_a_help_text() -> None:
     assert len(set(texts)) == len(texts)
 
 
+def filled(query: str) -> str:
+    """Return a query as Grafana sends it while the group `g` is chosen."""
+    return query.replace("$__rate_interval", "1m").replace("$group", "g")
+
+
+def test_every_panel_about_groups_obeys_the_filter() -> None:
+    dashboard = json.loads(DASHBOARD.read_text())
+    assert "group" in [each["name"] for each in dashboard["templating"]["list"]]
+    queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", ())]
+    assert [query for query in queries if ("by (group" in query) != ('{group=~"$group"}' in query)] == []
+
+
 @needs_promtool
 def test_queries_of_the_dashboard_parse(tmp_path: Path) -> None:
     panels = json.loads(DASHBOARD.read_text())["panels"]
     queries = [target["expr"] for panel in panels for target in panel.get("targets", ())]
     assert len(queries) > 10
-    rules = [
-        {"record": f"q{at}", "expr": query.replace("$__rate_interval", "1m")}
-        for at, query in enumerate(queries)
-    ]
+    rules = [{"record": f"q{at}", "expr": filled(query)} for at, query in enumerate(queries)]
     _promtool("check", tmp_path, {"groups": [{"name": "dashboard", "rules": rules}]})
 
 
@@ -227,6 +236,12 @@ def test_queries_of_the_dashboard_parse(tmp_path: Path) -> None:
         ("Refused calls per second", "all", "{}", 0),
         # With the leader's name in it, each change of leader would begin another line.
         ("Largest topics", "{{topic}}", '{topic="t"}', 500),
+        ("Unsettled records", "{{group}} {{topic}}", '{group="g",topic="t"}', 7),
+        ("Stuck records", "{{group}} {{topic}}", '{group="g",topic="t"}', 3),
+        ("Records that routes have not read", "{{route}}", '{route="r"}', 9),
+        ("Records copied per second", "{{route}}", '{route="r"}', 0),
+        ("Age of the oldest late row", "{{table}} {{database}}", '{table="o",database="d"}', 0),
+        ("Time since a relay read the outbox", "{{table}} {{database}}", '{table="o",database="d"}', 5),
     ],
 )
 def test_panels_after_the_leader_was_killed(
@@ -239,11 +254,26 @@ def test_panels_after_the_leader_was_killed(
         'holdfast_has_leader{instance="n2"}': "1 1 1",
         'holdfast_topic_bytes{instance="n1",topic="t"}': "400 stale",
         'holdfast_topic_bytes{instance="n2",topic="t"}': "_ 500 500",
+        # The broker n3 led before n2, and its series have not gone yet.
+        'holdfast_group_lag{instance="n3",group="g",topic="t",partition="0"}': "7",
+        'holdfast_group_lag{instance="n2",group="g",topic="t",partition="0"}': "_ 7 7",
+        'holdfast_group_stuck{instance="n3",group="g",topic="t",partition="0"}': "1",
+        'holdfast_group_stuck{instance="n2",group="g",topic="t",partition="0"}': "_ 1 1",
+        'holdfast_group_stuck{instance="n2",group="g",topic="t",partition="1"}': "_ 2 2",
+        'holdfast_group_stuck{instance="n2",group="other",topic="t",partition="0"}': "_ 5 5",
+        'holdfast_route_lag{instance="n3",route="r"}': "9",
+        'holdfast_route_lag{instance="n2",route="r"}': "_ 9 9",
+        'holdfast_route_routed_total{instance="n1",route="r"}': "800 stale",
+        'holdfast_route_routed_total{instance="n2",route="r"}': "_ 900 900",
+        'holdfast_outbox_oldest_row_seconds{instance="n3",table="o",database="d",topic="t"}': "400",
+        'holdfast_outbox_oldest_row_seconds{instance="n2",table="o",database="d",topic="t"}': "_ 0 0",
+        'holdfast_outbox_unread_seconds{instance="n3",table="o",database="d"}': "70 85 100",
+        'holdfast_outbox_unread_seconds{instance="n2",table="o",database="d"}': "_ 20 5",
     }
     (panel,) = (each for each in json.loads(DASHBOARD.read_text())["panels"] if each["title"] == title)
     (query,) = (each["expr"] for each in panel["targets"] if each["legendFormat"] == legend)
     shown = {
-        "expr": query.replace("$__rate_interval", "1m"),
+        "expr": filled(query),
         "eval_time": "30s",
         "exp_samples": [{"labels": labels, "value": value}],
     }
