@@ -21,6 +21,7 @@ from holdfast.errors import (
     HoldfastError,
     OverloadedError,
     RecordTooLargeError,
+    SequenceGapError,
     UnavailableError,
 )
 from holdfast.rpc.access.rules import Free
@@ -179,6 +180,8 @@ class PublishService(Service):
                         continue
                     result = response.results.add(request_id=entry.request_id)
                     _fill(result, entry)
+                    if _is_unknown_producer(result):
+                        continue
                     if result.HasField("error"):
                         self._node.count_refusal(result.error.reason)
                     if self._emit is not None:
@@ -397,6 +400,14 @@ def _fill(result: bus_pb2.PublishResult, entry: InFlight) -> None:
     result.error.CopyFrom(to_wire(error or invalid("request", "not answered")))
     result.may_resume = entry.may_resume
     result.invalid_records.extend(entry.invalid_records)
+
+
+def _is_unknown_producer(result: bus_pb2.PublishResult) -> bool:
+    """Tell whether a refusal only asks an idle producer to begin its sequence again, which needs no person.
+
+    The metrics count such a refusal only under ``call="apply"``.
+    """
+    return result.error.reason == SequenceGapError.reason and result.error.metadata.get("expected") == "0"
 
 
 def _handled_entry(entry: InFlight, result: bus_pb2.PublishResult) -> PublishHandled:
