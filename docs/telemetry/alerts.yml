@@ -438,29 +438,47 @@ groups:
       # The series without a topic comes from the relay's own process.
       - alert: HoldfastOutboxLate
         expr: >-
-          max by (namespace, table) (min by (namespace, job, table, topic) (holdfast_outbox_oldest_row_seconds)) > 300
-          or max by (namespace, table) (holdfast:held_alerts{alertname="HoldfastOutboxLate"})
+          max by (namespace, table, database) (
+            min by (namespace, job, table, database, topic) (holdfast_outbox_oldest_row_seconds)
+          ) > 300
+          or max by (namespace, table, database) (holdfast:held_alerts{alertname="HoldfastOutboxLate"})
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'A row of outbox {{ $labels.table }} has not been published{{ with $value }} for {{ . | humanizeDuration }}{{ end }}'
+          summary: 'A row of outbox {{ $labels.table }}{{ with $labels.database }} in {{ . }}{{ end }} has not been published{{ with $value }} for {{ . | humanizeDuration }}{{ end }}'
           description: 'Run holdfast doctor, and read the log of the relay.'
           runbook_url: docs/operate/on-call.md#holdfastoutboxlate
 
-      # The first part uses the relay's own metric, if it has one. The second asks the brokers, and the third
-      # remembers a relay that restarted brokers have forgotten. The alert ends after a day.
+      # This is 1 while a relay reads an outbox, and then 0 for a day. The first part uses the relay's own metric, if
+      # it has one. The second asks the brokers, and remembers a relay that restarted brokers have forgotten.
+      - record: holdfast:outbox_is_read
+        expr: >-
+          max by (namespace, job, table, database) (
+            holdfast_outbox_oldest_row_seconds{topic=""} >= bool 0
+            or 0 * last_over_time(holdfast_outbox_oldest_row_seconds{topic=""}[1d])
+          )
+          or max by (namespace, table, database) (
+            holdfast_outbox_unread_seconds <= bool 60
+            or 0 * (min_over_time(holdfast_outbox_unread_seconds[1d]) < 60) and on (namespace) holdfast_leader == 1
+          )
+
+      # Before release 0.9, relays and brokers named no database. Such a report may be about any table of its name,
+      # so it counts for all of them. It counts as an outbox of its own only if no database is known.
+      - record: holdfast:outbox_without_relay
+        expr: >-
+          holdfast:outbox_is_read{database!=""} == 0
+          unless on (namespace, job, table) holdfast:outbox_is_read{database=""} == 1
+          or holdfast:outbox_is_read{database=""} == 0
+          unless on (namespace, job, table) holdfast:outbox_is_read{database!=""}
+
       - alert: HoldfastRelayMissing
         expr: >-
-          (count by (namespace, job, table) (last_over_time(holdfast_outbox_oldest_row_seconds{topic=""}[1d]))
-          unless count by (namespace, job, table) (holdfast_outbox_oldest_row_seconds{topic=""}))
-          or on (namespace, table) min by (namespace, table) (holdfast_outbox_unread_seconds) > 60
-          or on (namespace, table) (min by (namespace, table) (min_over_time(holdfast_outbox_unread_seconds[1d])) < 60
-          unless on (namespace, table) holdfast_outbox_unread_seconds and on (namespace) holdfast_leader == 1)
-          or max by (namespace, job, table) (holdfast:held_alerts{alertname="HoldfastRelayMissing"})
+          holdfast:outbox_without_relay{job!=""} or on (namespace, table, database) holdfast:outbox_without_relay
+          or max by (namespace, job, table, database) (holdfast:held_alerts{alertname="HoldfastRelayMissing"})
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'No relay {{ with $labels.job }}of {{ . }} {{ end }}reads outbox {{ $labels.table }}'
+          summary: 'No relay {{ with $labels.job }}of {{ . }} {{ end }}reads outbox {{ $labels.table }}{{ with $labels.database }} in {{ . }}{{ end }}'
           description: 'Start the relay. If it runs, its log says why it cannot read the database.'
           runbook_url: docs/operate/on-call.md#holdfastrelaymissing
 

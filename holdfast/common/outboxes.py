@@ -2,3 +2,7 @@
 
 #: A relay uses this name to report all topics that it has no grant for, such as misspelt ones.
 FORBIDDEN_TOPICS = "*"
+#: A broker keeps a report for this many seconds. Relays repeat their reports, so an older one is outdated.
+REPORT_SECONDS = 300
+#: The name of a table, database or topic in a report has at most this many characters.
+MAX_NAME = 255

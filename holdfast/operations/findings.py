@@ -20,7 +20,6 @@ from holdfast import (
     Summary,
     TokenInfo,
 )
-from holdfast.common.outboxes import FORBIDDEN_TOPICS
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.contexts.target import FileName
@@ -281,30 +280,6 @@ def of_groups(
                 ("dead-letters", topic.name),
                 command("dead-letter list", topic.name),
             )
-
-
-def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
-    """Yield the findings about committed events that a relay could not publish."""
-    refused = {(table, topic) for table, topic, _ in activity.set_aside}
-    late = [each for each in activity.unpublished if each[2] >= BEHIND_SECONDS]
-    for table, topic, age in sorted(late, key=lambda each: -each[2])[:limit]:
-        title = f"A row of outbox {table!r} has waited {duration(age)} for "
-        advice = "The relay's log has the cause. Check that the topic exists and has an idempotency_ttl."
-        subject, look = f"topic {topic!r}", command("topic describe", topic)
-        if topic == FORBIDDEN_TOPICS:
-            subject, look = "a topic without a grant", ""
-            advice = "The relay's log names the topic. Correct the row's topic, or grant the relay `publish`."
-        elif (table, topic) in refused:
-            advice = (
-                "Rows of this topic are set aside. In strict order, the later rows of their keys wait too."
-            )
-        yield Finding("outbox_late", "warn", title + subject, advice, ("topics",), look)
-    for table, topic, rows in activity.set_aside[:limit]:
-        title = f"Outbox {table!r} has set aside {counted(rows, 'row')} for topic {topic!r}"
-        advice = (
-            "The table's column `failed` has the cause. Fix it and call outbox.resend(), or delete the rows."
-        )
-        yield Finding("outbox_set_aside", "warn", title, advice, ("topics",))
 
 
 def of_routes(routes: Sequence[RouteInfo], now: datetime, limit: int) -> Iterator[Finding]:

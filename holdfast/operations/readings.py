@@ -99,13 +99,6 @@ RULES = {
         "Unless you moved the route, publish them again, and increase the retention of its sources.",
         "route describe {}",
     ),
-    "relay_missing": _Rule(
-        lambda seconds: seconds > 300,
-        "No relay has read outbox {subject!r} for {time}",
-        "Start the relay. If it runs, its log says why it cannot read the database.",
-        "",
-        min,
-    ),
     "backup_stopped": _Rule(
         lambda seconds: seconds > 26 * 3600,
         "The last backup was stored {time} ago",

@@ -20,7 +20,7 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.idempotent import MAX_RECORDS
 from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.common.backoff import doubled
-from holdfast.common.outboxes import FORBIDDEN_TOPICS
+from holdfast.common.outboxes import FORBIDDEN_TOPICS, REPORT_SECONDS
 from holdfast.common.tasks import cancel
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError, PermissionDeniedError
 from holdfast.outbox.rows import Backlog, Row, RowIdentity, Rows
@@ -36,7 +36,7 @@ REPORT_EVERY = 30.0
 #: A spare relay asks for the lock at least this often, so that it replaces a frozen relay within a minute.
 _STANDBY_POLL = 10.0
 #: A row is reported as late only from this age on. Otherwise a healthy outbox would overwrite the report of
-#: another outbox with the same table name.
+#: another outbox with the same table name, in brokers that do not tell databases apart.
 _REPORTED_AGE = 30.0
 _MAX_BATCH = 4_000
 #: A round waits this many seconds for its topics. A slower topic continues during the next rounds.
@@ -144,6 +144,10 @@ class Relay:
         self._done: list[RowIdentity] = []
         self._failed: dict[RowIdentity, str] = {}
         self._reported: dict[str, Backlog] = {}
+        #: The time until which each topic is reported. A recovered topic is reported for as long as a former
+        #: leader keeps the last report of its trouble.
+        self._report_until: dict[str, float] = {}
+        self._database = ""
         self._report_at = 0.0
         self._reporting: asyncio.Task[None] | None = None
         self._stopping = False
@@ -242,6 +246,7 @@ class Relay:
                 logger.info("outbox %s: %s", self._outbox.table, change)
             if not self._locked:
                 return False
+            self._database = await self._do(self._name_database)
         now = self._clock.time()
         if now >= self._report_at:
             self._report_at = now + REPORT_EVERY
@@ -267,11 +272,22 @@ class Relay:
         await self._collect()
         return True
 
+    def _name_database(self) -> str:
+        """Return the database's name for the reports, or "". Publishing never depends on that name."""
+        try:
+            return self._outbox.database(self._connection)
+        except Exception as error:  # noqa: BLE001  (whatever a driver raises)
+            text = "outbox %s: cannot name the database, so alerts may mix up outboxes of this name: %s"
+            logger.warning(text, self._outbox.table, describe(error))
+            self._connection.rollback()
+            return ""
+
     async def _measure(self) -> None:
         """Set the relay's metric, which needs no broker, and begin a report unless one is under way."""
         backlog = await self._do(self._outbox.backlog, self._connection)
         if (metrics := client_metrics()) is not None:
-            metrics.outbox_read(self._outbox.table, max((each.age for each in backlog.values()), default=0))
+            oldest = max((each.age for each in backlog.values()), default=0)
+            metrics.outbox_read(self._outbox.table, self._database, oldest)
         if self._reporting is None or self._reporting.done():
             stuck = {topic: it for topic, it in backlog.items() if it.set_aside or it.age >= _REPORTED_AGE}
             before, self._reported = self._reported, stuck
@@ -281,12 +297,15 @@ class Relay:
         """Tell the brokers what is late or set aside. Publishing never depends on the answer."""
         if (report := getattr(self._bus, "report_outbox", None)) is None:
             return  # The user's own publisher needs only the methods of ``Publisher``.
+        now = self._clock.time()
+        self._report_until = {topic: until for topic, until in self._report_until.items() if until > now}
+        self._report_until |= dict.fromkeys(before, now + REPORT_SECONDS)
         # The report with an empty topic only tells the brokers that a relay is reading the table.
-        due = [*(stuck | before), ""]
+        due = [*(stuck | self._report_until), ""]
         for topic in due:
             rows, age = stuck.get(topic, Backlog())
             try:
-                await report(self._outbox.table, topic, rows, age=age)
+                await report(self._outbox.table, topic, rows, age=age, database=self._database)
             except HoldfastError as error:
                 if topic in stuck and (topic not in before or rows != before[topic].set_aside):
                     text = "outbox %s: cannot tell the brokers that rows of topic %r are %s: %s"

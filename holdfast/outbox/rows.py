@@ -20,6 +20,7 @@ import msgspec
 from holdfast.client.model.encoding import Value, to_value
 from holdfast.client.model.inputs import HeadersInput, Key, to_headers, to_idempotency_key, to_key
 from holdfast.client.model.times import to_us
+from holdfast.common.outboxes import MAX_NAME
 from holdfast.database import tables
 from holdfast.database.names import check_table
 from holdfast.errors import InvalidArgumentError, RecordTooLargeError
@@ -68,6 +69,15 @@ SELECT count(set_config(name, {value}, false)) FROM pg_settings JOIN (VALUES
 ) AS wanted (name, value) USING (name)
 """
 
+# A replica has its primary's system identifier, so the name survives a failover.
+_POSTGRES_NAME = """
+SELECT current_database() || '.' || nspname,
+    has_function_privilege(to_regprocedure('pg_control_system()'), 'EXECUTE')
+FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+WHERE pg_class.oid = CAST('{table}' AS regclass)
+"""
+_POSTGRES_SERVER = "SELECT system_identifier FROM pg_control_system()"
+
 _PUT = """
 INSERT INTO {table} (token, topic, rkey, body, headers, created_us)
 VALUES (:token, :topic, :rkey, :body, :headers, :created_us)
@@ -110,6 +120,10 @@ class Dialect(NamedTuple):
     unlock: str | None = None
     #: The SQL expression for a row's token in lower-case hexadecimal digits.
     hex_token: str = "lower(hex(token))"
+    #: The SQL that returns the database's name, and whether the user may run ``server``.
+    name: str = "SELECT file, 0 FROM pragma_database_list WHERE name = 'main'"
+    #: The SQL that returns what tells this server and its replicas from other servers.
+    server: str = ""
 
 
 def dialect_for_postgres(table: str) -> Dialect:
@@ -121,6 +135,8 @@ def dialect_for_postgres(table: str) -> Dialect:
         f"SELECT pg_try_advisory_lock({_LOCK}, CAST(CAST('{table}' AS regclass) AS integer)), ({notice})",
         f"SELECT pg_advisory_unlock_all(), ({reset})",
         "encode(token, 'hex')",
+        _POSTGRES_NAME.format(table=table),
+        _POSTGRES_SERVER,
     )
 
 
@@ -230,6 +246,18 @@ class Rows:
         locked = text is None or bool(self._query(connection, text, {})[0][0])
         connection.commit()
         return locked
+
+    def database(self, connection: Any) -> str:
+        """Return a name that tells this outbox from those with the same table name in other databases.
+
+        The name is derived, because a stored one would need a migration, and every copy would share it.
+        """
+        dialect = self._dialect(connection)
+        ((name, knows_server),) = self._query(connection, dialect.name, {})
+        if knows_server:
+            name += f"@{self._query(connection, dialect.server, {})[0][0]}"
+        connection.commit()
+        return str(name)[-MAX_NAME:]
 
     def take(
         self, connection: Any, most: int, without: Collection[str], strict_order: bool = False

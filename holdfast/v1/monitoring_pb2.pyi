@@ -7,30 +7,34 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class OutboxReport(_message.Message):
-    __slots__ = ("table", "topic", "rows", "time_us", "age_seconds")
+    __slots__ = ("table", "topic", "rows", "time_us", "age_seconds", "database")
     TABLE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
     AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    DATABASE_FIELD_NUMBER: _ClassVar[int]
     table: str
     topic: str
     rows: int
     time_us: int
     age_seconds: float
-    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., time_us: _Optional[int] = ..., age_seconds: _Optional[float] = ...) -> None: ...
+    database: str
+    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., time_us: _Optional[int] = ..., age_seconds: _Optional[float] = ..., database: _Optional[str] = ...) -> None: ...
 
 class ReportOutboxRequest(_message.Message):
-    __slots__ = ("table", "topic", "rows", "age_seconds")
+    __slots__ = ("table", "topic", "rows", "age_seconds", "database")
     TABLE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    DATABASE_FIELD_NUMBER: _ClassVar[int]
     table: str
     topic: str
     rows: int
     age_seconds: float
-    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., age_seconds: _Optional[float] = ...) -> None: ...
+    database: str
+    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., age_seconds: _Optional[float] = ..., database: _Optional[str] = ...) -> None: ...
 
 class ReportOutboxResponse(_message.Message):
     __slots__ = ()
@@ -69,14 +73,16 @@ class GetActivityResponse(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., samples: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., elections: _Optional[_Iterable[_Union[Election, _Mapping]]] = ..., certificate_expires_us: _Optional[int] = ..., outboxes: _Optional[_Iterable[_Union[OutboxReport, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[LimitUse, _Mapping]]] = ..., readings: _Optional[_Iterable[_Union[Reading, _Mapping]]] = ...) -> None: ...
 
 class Reading(_message.Message):
-    __slots__ = ("name", "subject", "value")
+    __slots__ = ("name", "subject", "value", "database")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SUBJECT_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
+    DATABASE_FIELD_NUMBER: _ClassVar[int]
     name: str
     subject: str
     value: float
-    def __init__(self, name: _Optional[str] = ..., subject: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
+    database: str
+    def __init__(self, name: _Optional[str] = ..., subject: _Optional[str] = ..., value: _Optional[float] = ..., database: _Optional[str] = ...) -> None: ...
 
 class LimitUse(_message.Message):
     __slots__ = ("name", "used", "maximum", "remedy")

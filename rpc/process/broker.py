@@ -443,6 +443,7 @@ class Broker:
                     status_waiting=lambda: len(node.leader_waits),
                     waiting_routes=lambda: node.waiting_routes,
                     outboxes=services[ActivityService].outboxes.recent,
+                    relays=services[ActivityService].outboxes.relays,
                     noted=services[ActivityService].readings.noted,
                     certificates=self._certificate_lifetimes,
                     archive_problem=lambda: (

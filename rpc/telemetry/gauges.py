@@ -158,7 +158,7 @@ class BrokerGauges:
     archive_cache: int = 0
     archive_damaged: int = 0
     outboxes: Collection[monitoring_pb2.OutboxReport] = ()
-    relays: Collection[tuple[str, float]] = ()
+    relays: Collection[tuple[str, str, float]] = ()
     backups: Collection[float] = ()
     certificates: Collection[tuple[str, float]] = ()
 
@@ -568,15 +568,15 @@ GAUGES = (
         "holdfast.outbox.oldest_row",
         "s",
         "Age of a topic's oldest unpublished row in an outbox, as a relay has reported it to this broker",
-        ("table", "topic"),
-        lambda g: [((each.table, each.topic), each.age_seconds) for each in g.outboxes],
+        ("table", "database", "topic"),
+        lambda g: [((each.table, each.database, each.topic), each.age_seconds) for each in g.outboxes],
     ),
     Gauge(
         "holdfast.outbox.unread",
         "s",
         "Time since a relay last told this broker that it reads an outbox. The series ends after a day",
-        ("table",),
-        lambda g: [((table,), age) for table, age in g.relays],
+        ("table", "database"),
+        lambda g: [((table, database), age) for table, database, age in g.relays],
     ),
     Gauge(
         "holdfast.backup.last_timestamp",

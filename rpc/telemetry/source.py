@@ -74,6 +74,7 @@ class GaugeSource:
         waiting_erasures: Callable[[], int] = int,
         archive_damaged: Callable[[], int] = int,
         outboxes: Callable[[], Collection[monitoring_pb2.OutboxReport]] = tuple,
+        relays: Callable[[], Collection[tuple[str, str, float]]] = tuple,
         noted: Callable[[str], Collection[tuple[str, float, float]]] = lambda _: (),
         certificates: Callable[[], Iterable[tuple[str, float]]] = tuple,
         repairs: Callable[[], int] = int,
@@ -88,6 +89,7 @@ class GaugeSource:
         self._spent_turns = spent_turns
         self._stalls = stalls
         self._outboxes = outboxes
+        self._relays = relays
         self._waiting_routes = waiting_routes
         self._stamp_us = stamp_us
         self._subscriptions = subscriptions
@@ -126,7 +128,7 @@ class GaugeSource:
                     named_replays=_named_replays(self._store) if gauges.is_leader else (),
                     waiting_routes=self._waiting_routes(),
                     outboxes=self._outboxes(),
-                    relays=[(table, age) for table, _, age in self._noted("relay_missing")],
+                    relays=self._relays(),
                     backups=[at for _, at, _ in self._noted("backup_stopped")],
                     certificates=tuple(self._certificates()),
                     clock_ahead_s=max(0, self._stamp_us() - _wall_us()) / 1_000_000,

@@ -65,6 +65,11 @@ OVERDUE, MEMBERS = f"group_overdue_seconds{PARTITION}", f"group_members{GROUP}"
 STUCK, RUNNING, LAG = (f"group_{name}{PARTITION}" for name in ("stuck", "running", "lag"))
 ACKS, AGE = f"settle_acks_total{GROUP}", f"group_lag_seconds{PARTITION}"
 BUCKET = 'publish_duration_seconds_bucket{{le="{}"}}'.format
+UNNAMED, SHOP, REPORTS, OWN_UNNAMED, OWN_SHOP, OWN_REPORTS = (
+    f'outbox_{metric}_seconds{{table="o"{database}}}'
+    for metric in ("unread", "oldest_row")
+    for database in ("", ',database="shop"', ',database="reports"')
+)
 WORKS = {ACKS: lambda now: now}
 STANDS = {ACKS: lambda now: now - total(1)(now)}
 
@@ -133,10 +138,11 @@ INCIDENTS = {
         counted={'group_skipped_total{group="g",reason="filter_error"}': once}, minutes=5
     ),
     "OutboxLate": Situation({'outbox_oldest_row_seconds{table="o",topic="t"}': age}),
-    "RelayMissing": Situation({'outbox_unread_seconds{table="o"}': age}),
-    "RelayMissing, which the brokers have forgotten": Situation(
-        n3={'outbox_unread_seconds{table="o"}': during(None)}
-    ),
+    "RelayMissing": Situation({UNNAMED: age}),
+    "RelayMissing, which the brokers have forgotten": Situation(n3={UNNAMED: during(None)}),
+    "RelayMissing, beside a live relay with the same table": Situation({SHOP: age, REPORTS: 0}),
+    "RelayMissing, after its upgrade": Situation({UNNAMED: lambda now: now, SHOP: age}),
+    "RelayMissing, by its own metric": Situation(n3={OWN_SHOP: during(None), OWN_REPORTS: 0}),
     "RouteWaits": Situation({'route_waiting{route="r"}': during(1)}),
     "RouteErrors": Situation({'route_errors_total{route="r"}': total(1)}, minutes=11),
     "RouteMissed": Situation({'route_missed_total{route="r"}': total(1)}, minutes=11),
@@ -150,6 +156,12 @@ HEALTHY = {
     "a broker keeps an old report of an outbox": Situation(
         {'outbox_oldest_row_seconds{table="o",topic="t"}': 0},
         n3={'outbox_oldest_row_seconds{table="o",topic="t"}': lambda now: 900 * (now < ELECTION - 60)},
+    ),
+    "a relay is upgraded, and rolled back": Situation(
+        {UNNAMED: age, SHOP: lambda now: None if now < BEGIN else max(0, now - CURE)}
+    ),
+    "a relay with its own metric is upgraded, and rolled back": Situation(
+        n3={OWN_UNNAMED: during(None), OWN_SHOP: during(0, None)}
     ),
     "one scrape finds trouble just before the election": Situation(
         {'route_waiting{route="r"}': lambda now: now == ELECTION - 60}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from unittest.mock import create_autospec
 
 import pytest
 
@@ -13,11 +12,8 @@ from holdfast.client.model.monitoring import merge_activity
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
 from holdfast.errors import InvalidArgumentError, LimitExceededError, UnknownGroupError
 from holdfast.rpc.services.monitoring import scans
-from holdfast.rpc.services.monitoring.outbox_reports import OutboxReports
 from holdfast.testing import TestBus
 from holdfast.v1 import monitoring_pb2
-from holdfast.v1.methods import Monitoring
-from tests.support.sim_stage import play
 
 
 @pytest.fixture
@@ -153,15 +149,18 @@ async def test_the_outboxes_of_one_topic_leave_room_for_others(client, test):
         await client.report_outbox("outbox", "b", 1)
 
 
-def test_the_end_of_an_outboxs_trouble_reaches_every_broker_once(monkeypatch):
-    add = create_autospec(OutboxReports.add, side_effect=OutboxReports.add)
-    monkeypatch.setattr(OutboxReports, "add", add)
+async def test_outboxes_of_one_name_keep_their_own_reports(client, test):
+    async with client:
+        await client.report_outbox("outbox", "a", 2, database="shop")
+        await client.report_outbox("outbox", "a", 0, database="reports")
+        assert (await client.activity()).outboxes == (("outbox", "shop", "a", 2, 0),)
 
-    async def story(bus, _):
-        await bus.report_outbox("outbox", "a", 0)
-        assert add.call_count == 3
-        async with bus._survey(2.0) as survey:
-            answers = await survey.ask_known(Monitoring.GetActivity, monitoring_pb2.GetActivityRequest())
-        assert [[report.rows for report in each.outboxes] for each in answers.values()] == [[0]] * 3
 
-    play(story)
+async def test_a_broker_remembers_a_limited_number_of_relays_for_a_day(client, test, monkeypatch):
+    monkeypatch.setattr("holdfast.rpc.services.monitoring.outbox_reports.MAX_RELAYS", 2)
+    async with client:
+        for database in "abac":
+            await client.report_outbox("outbox", "", 0, database=database)
+        assert [database for _, database, _ in (await client.activity()).relays] == ["a", "c"]
+        await test.advance("25h")
+        assert (await client.activity()).relays == ()

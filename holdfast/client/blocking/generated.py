@@ -1164,7 +1164,14 @@ class BlockingCalls:
         return self._inner.run(self._client.replica_digests(topic, timeout=timeout))
 
     def report_outbox(
-        self, table: str, topic: str, rows: int, *, age: Duration = 0, timeout: Duration | None = None
+        self,
+        table: str,
+        topic: str,
+        rows: int,
+        *,
+        age: Duration = 0,
+        database: str = "",
+        timeout: Duration | None = None,
     ) -> None:
         """Report how many rows an outbox has set aside. ``holdfast doctor`` shows this for five minutes.
 
@@ -1173,11 +1180,14 @@ class BlockingCalls:
         Args:
             topic: an empty name reports only that a relay is reading the table.
             age: how long the topic's oldest unpublished row has waited.
+            database: tells apart outboxes whose tables have one name.
 
         Raises:
             FailedPreconditionError: the cluster runs release 0.5 or earlier.
         """
-        self._inner.run(self._client.report_outbox(table, topic, rows, age=age, timeout=timeout))
+        self._inner.run(
+            self._client.report_outbox(table, topic, rows, age=age, database=database, timeout=timeout)
+        )
 
     def resolve_records(
         self,

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from holdfast.client.calls.base import Calls
 from holdfast.client.calls.topic_requests import to_cluster_info, to_digests
 from holdfast.client.model.cluster_health import BrokerHealth, ClusterHealth, health_fault
@@ -19,13 +17,10 @@ from holdfast.client.model.monitoring import (
 from holdfast.client.model.times import Duration, Time, moment_us, seconds_of, to_seconds, to_wait
 from holdfast.client.model.types import PartitionDigest
 from holdfast.client.transport.survey import NoAnswer
-from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError
+from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.v1 import cluster_pb2
 from holdfast.v1 import monitoring_pb2 as pb
 from holdfast.v1.methods import Cluster, Monitoring
-
-#: Each broker has this long to take the report that a topic's outbox rows are no longer late or set aside.
-_CLEARING_SECONDS = 2.0
 
 
 class MonitoringCalls(Calls):
@@ -116,7 +111,14 @@ class MonitoringCalls(Calls):
         return merge_activity([by_node[node_id] for node_id in sorted(by_node)])
 
     async def report_outbox(
-        self, table: str, topic: str, rows: int, *, age: Duration = 0, timeout: Duration | None = None
+        self,
+        table: str,
+        topic: str,
+        rows: int,
+        *,
+        age: Duration = 0,
+        database: str = "",
+        timeout: Duration | None = None,
     ) -> None:
         """Report how many rows an outbox has set aside. ``holdfast doctor`` shows this for five minutes.
 
@@ -125,6 +127,7 @@ class MonitoringCalls(Calls):
         Args:
             topic: an empty name reports only that a relay is reading the table.
             age: how long the topic's oldest unpublished row has waited.
+            database: tells apart outboxes whose tables have one name.
 
         Raises:
             FailedPreconditionError: the cluster runs release 0.5 or earlier.
@@ -134,16 +137,9 @@ class MonitoringCalls(Calls):
             topic=to_key(topic, "topic").decode(),
             rows=to_whole(rows, "rows"),
             age_seconds=to_wait(age, "age"),
+            database=to_key(database, "database").decode(),
         )
-        connection, seconds = self._connected, to_seconds(timeout, self.options.timeout)
-        if report.topic and not (report.rows or report.age_seconds):
-            # Tell every broker, or a broker that kept an old report would show it again after a restart.
-            # If no broker takes the report, the call below retries it and raises the error.
-            with suppress(HoldfastError):
-                async with self._survey(min(seconds, _CLEARING_SECONDS)) as survey:
-                    await survey.ask_known(Monitoring.ReportOutbox, report)
-                return
-        await connection.call(Monitoring.ReportOutbox, report, seconds)
+        await self._connected.call(Monitoring.ReportOutbox, report, timeout)
 
     async def summary(
         self,

@@ -60,6 +60,10 @@ class Activity:
     unpublished: tuple[tuple[str, str, float], ...] = ()
     #: Each entry is a measurement for ``holdfast doctor``: the broker, a name, a subject and the value.
     readings: tuple[tuple[str, str, str, float], ...] = ()
+    #: Each entry has an outbox table, its database, a topic, the rows set aside, and the oldest row's age.
+    outboxes: tuple[tuple[str, str, str, int, float], ...] = ()
+    #: Each entry has an outbox table, its database, and the seconds since a relay last read it.
+    relays: tuple[tuple[str, str, float], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,13 +171,19 @@ def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
     for each in sorted((each for answer in answers for each in answer.elections), key=lambda it: it.time_us):
         elections.setdefault(each.term, Election(each.term, each.leader_id, moment(each.time_us)))
     reports = sorted((each for answer in answers for each in answer.outboxes), key=lambda it: it.time_us)
-    outboxes = sorted({(each.table, each.topic): each for each in reports}.items())
+    outboxes = sorted({(each.table, each.database, each.topic): each for each in reports}.items())
+    unread = [it for each in answers for it in each.readings if it.name == "relay_missing"]
+    relays = {(it.subject, it.database): it.value for it in sorted(unread, key=lambda it: -it.value)}
     return Activity(
         tuple(_merge_samples(period, periods[period]) for period in sorted(periods)),
         tuple(elections[term] for term in sorted(elections)),
         tuple((it.node_id, moment(it.certificate_expires_us)) for it in answers if it.certificate_expires_us),
-        set_aside=tuple((*names, each.rows) for names, each in outboxes if each.rows),
-        unpublished=tuple((*names, each.age_seconds) for names, each in outboxes if each.age_seconds),
+        set_aside=tuple((it.table, it.topic, it.rows) for _, it in outboxes if it.rows),
+        unpublished=tuple((it.table, it.topic, it.age_seconds) for _, it in outboxes if it.age_seconds),
+        outboxes=tuple(
+            (*names, it.rows, it.age_seconds) for names, it in outboxes if it.rows or it.age_seconds
+        ),
+        relays=tuple((*names, seconds) for names, seconds in sorted(relays.items())),
         readings=tuple(
             (each.node_id, it.name, it.subject, it.value) for each in answers for it in each.readings
         ),

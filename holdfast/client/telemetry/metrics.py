@@ -104,7 +104,7 @@ class ClientMetrics:
             "Connections found dead after the process was suspended",
             "{connection}",
         )
-        self._outboxes: dict[str, tuple[float, float]] = {}
+        self._outboxes: dict[tuple[str, str], tuple[float, float]] = {}
         meter.create_observable_gauge(
             "holdfast.outbox.oldest_row",
             [self._observe_outboxes],
@@ -112,15 +112,19 @@ class ClientMetrics:
             "Age of the oldest unpublished row of an outbox, or 0; absent while no relay reads the table",
         )
 
-    def outbox_read(self, table: str, age: float) -> None:
+    def outbox_read(self, table: str, database: str, age: float) -> None:
         """Note the age of the oldest row of an outbox."""
-        self._outboxes[table] = age, time.monotonic() + _OUTBOX_SECONDS
+        self._outboxes[table, database] = age, time.monotonic() + _OUTBOX_SECONDS
 
     def _observe_outboxes(self, _: CallbackOptions) -> list[Observation]:
         from opentelemetry.metrics import Observation  # noqa: PLC0415  (a lazy import)
 
-        now, tables = time.monotonic(), self._outboxes.copy()
-        return [Observation(age, {"table": table}) for table, (age, until) in tables.items() if until > now]
+        now = time.monotonic()
+        return [
+            Observation(age, {"table": table, "database": database})
+            for (table, database), (age, until) in self._outboxes.copy().items()
+            if until > now
+        ]
 
     def waited_for_topic(self, topic: str, group: str) -> None:
         """Count that a handler begins another minute of waiting for a topic."""

@@ -21,7 +21,7 @@ from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.service import page_limit
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
-from holdfast.rpc.services.monitoring.outbox_reports import MAX_NAME, OutboxReports
+from holdfast.rpc.services.monitoring.outbox_reports import OutboxReports
 from holdfast.rpc.services.monitoring.readings import Reading, Readings
 from holdfast.rpc.services.monitoring.scans import Scanner, scan_groups, scan_route_targets, scan_topics
 from holdfast.v1 import monitoring_pb2 as pb
@@ -107,13 +107,22 @@ class ActivityService(Service):
                 pb.Reading(name=name, subject=subject, value=value)
                 for read in self._sources
                 for name, subject, value in read()
-            ],
+            ]
+            + self._relay_readings(),
             node_id=self._node.topology.node_id,
             samples=[sample for sample in self._samples if sample.time_us > request.after_us],
             elections=self._elections,
             outboxes=[each for each in self.outboxes.recent() if self._shows_topic(each.topic)],
             certificate_expires_us=0 if expiry is None else int(expiry().timestamp() * 1_000_000),
         )
+
+    def _relay_readings(self) -> list[pb.Reading]:
+        # A relay belongs to no single topic, so these readings need a grant for all topics.
+        relays = self.outboxes.relays() if self._policy.may(Need("consume", "topic", "*")) else []
+        return [
+            pb.Reading(name="relay_missing", subject=table, database=database, value=seconds)
+            for table, database, seconds in relays
+        ]
 
     @call("Monitoring/ReportOutbox", _to_report)
     async def report_outbox(self, request: pb.ReportOutboxRequest, timeout: float) -> pb.ReportOutboxResponse:
@@ -122,9 +131,11 @@ class ActivityService(Service):
             # This kind of report needs no grant, so ignore it unless the caller is known.
             return pb.ReportOutboxResponse()
         if request.topic:
-            self.outboxes.add(request.table, request.topic, request.rows, request.age_seconds)
+            self.outboxes.add(
+                request.table, request.database, request.topic, request.rows, request.age_seconds
+            )
         else:
-            self.readings.note("relay_missing", request.table[:MAX_NAME])
+            self.outboxes.note_relay(request.table, request.database)
         return pb.ReportOutboxResponse()
 
     @call("Monitoring/ReportBackup", administer)

@@ -111,8 +111,7 @@ class Readings:
         yield from (("clock_jump", subject, jump) for subject, jump, _ in self.noted("clock_jump"))
         # These readings belong to no single topic or group, so they need a grant for all topics.
         if self._node.policy.may(Need("consume", "topic", "*")):
-            for name in ("relay_missing", "backup_stopped"):
-                yield from ((name, subject, age) for subject, _, age in self.noted(name))
+            yield from (("backup_stopped", subject, age) for subject, _, age in self.noted("backup_stopped"))
             for route, count, _ in self.noted("route_missed"):
                 if route in (self._missed or ()):
                     yield "route_missed", route, count

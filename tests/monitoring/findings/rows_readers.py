@@ -282,6 +282,17 @@ async def a_relay_that_has_stopped(scene):
     await bus.report_outbox("outbox", "", 0)
 
 
+@row("relay_missing", "RelayMissing")
+async def a_dead_relay_beside_a_live_one_with_the_same_table(scene):
+    bus = await scene.begin()
+    await bus.report_outbox("outbox", "", 0, database="shop")
+    scene.skip(400)
+    scene.meanwhile = lambda: bus.report_outbox("outbox", "", 0, database="reports")
+    await scene.meanwhile()
+    assert "'outbox' in 'shop'" in (yield).title
+    await bus.report_outbox("outbox", "", 0, database="shop")
+
+
 @row("backlog_full", *BLOCKED)
 async def a_group_at_its_backlog_limit(scene):
     await blocked_route(scene)

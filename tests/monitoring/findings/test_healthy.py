@@ -2,6 +2,7 @@
 
 import asyncio
 import sqlite3
+from functools import partial
 
 import pytest
 
@@ -106,6 +107,24 @@ async def an_idle_night(scene):
     assert any("outbox_unread" in name for name in scene.scrapes[-1])
 
 
+async def a_relay_that_is_upgraded_and_rolled_back(scene):
+    bus = await scene.begin()
+    for database, minutes in (("", 1), ("shop", 7), ("", 7)):
+        scene.meanwhile = partial(bus.report_outbox, "outbox", "", 0, database=database)
+        await stay_healthy(scene, minutes)
+
+
+async def a_client_that_the_brokers_have_forgotten(scene):
+    """Each of many clients is refused once, and then numbers its records afresh."""
+    bus = await scene.begin(maintenance={"interval_ms": 100, "producer_idle_ms": 60_000})
+    clients = [await scene.connect() for _ in range(35)]
+    for _ in range(2):
+        await asyncio.gather(*(client.publish("orders", b"1") for client in clients))
+        await stay_healthy(scene, 3)
+    assert any("SEQUENCE_GAP" in name for name in scene.scrapes[-1])
+    assert (await bus.topic("orders")).partition_info[0].end_offset == 70
+
+
 async def a_rolling_restart_of_workers(scene):
     """For 45 seconds of each restart, the group has no worker at all."""
     bus = await scene.begin()
@@ -147,6 +166,8 @@ SITUATIONS = [
     a_paused_group,
     a_rate_limit,
     an_idle_night,
+    a_relay_that_is_upgraded_and_rolled_back,
+    a_client_that_the_brokers_have_forgotten,
     a_rolling_restart_of_workers,
     a_rolling_restart_of_brokers,
 ]
@@ -155,7 +176,13 @@ SITUATIONS = [
 @needs_promtool
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.release(but=["a_planned_retry"])
+@pytest.mark.release(
+    but=[
+        "a_planned_retry",
+        "a_relay_that_is_upgraded_and_rolled_back",
+        "a_client_that_the_brokers_have_forgotten",
+    ]
+)
 @pytest.mark.not_with_secure("has brokers of its own")
 @pytest.mark.parametrize("situation", SITUATIONS, ids=lambda situation: situation.__name__)
 async def test_a_healthy_situation_is_silent(situation, tmp_path, monkeypatch):

@@ -51,13 +51,14 @@ def left(server):
 async def test_new_rows_with_the_numbers_of_lost_rows_are_published(server, bus):
     await bus.set_schema("orders", int)
     old, new = [b"%d" % n for n in range(60)], [b"%d" % n for n in range(100, 170)]
-    is_promoted = threading.Event()
+    is_promoted, names = threading.Event(), [name_of(server)]
 
     class Interrupted(PostgresOutbox):
         def finish(self, connection, done, failed):
             if not is_promoted.is_set():
                 server.fail_over()
                 put(server, new)
+                names.append(name_of(server))
                 assert {row.id for row in (done[-1], *failed)} <= dict(left(server)).keys()
                 is_promoted.set()
             super().finish(connection, done, failed)
@@ -68,6 +69,7 @@ async def test_new_rows_with_the_numbers_of_lost_rows_are_published(server, bus)
     relay = Relay(bus, Interrupted(), lambda: psycopg.connect(server.dsn), poll=0.01)
     running = asyncio.create_task(relay.run())
     await eventually(is_promoted.is_set)
+    assert names[0] == names[1]
     await eventually(lambda: all(failed for _, failed in left(server)))
     relay.stop()
     await running
@@ -105,3 +107,35 @@ def test_the_timeouts_outlast_a_healthy_pause_and_do_not_stay_in_a_pool(server):
     with engine.connect() as reused:
         assert reused.scalars(sqlalchemy.text(TIMEOUTS)).all() == ["0", "0"]
     engine.dispose()
+
+
+def name_of(server, outbox=None, **changes):
+    with psycopg.connect(server.dsn, **changes) as db:
+        return (outbox or PostgresOutbox()).database(db)
+
+
+def test_all_drivers_and_users_name_a_database_alike_and_its_copies_differently(server):
+    with psycopg.connect(server.dsn, autocommit=True) as db:
+        db.execute("CREATE ROLE relay LOGIN")
+        db.execute("CREATE DATABASE shop")
+    with psycopg.connect(server.dsn, dbname="shop") as db:
+        db.execute("CREATE SCHEMA tenant")
+        PostgresOutbox().create(db)
+        PostgresOutbox(table="tenant.holdfast_outbox").create(db)
+        (identifier,) = db.execute("SELECT system_identifier FROM pg_control_system()").fetchone()
+    with psycopg.connect(server.dsn, autocommit=True) as db:
+        db.execute("CREATE DATABASE staging TEMPLATE shop")
+    name = f"shop.public@{identifier}"
+    assert name_of(server, dbname="shop") == name_of(server, dbname="shop", user="relay") == name
+    engine = sqlalchemy.create_engine(
+        "postgresql+psycopg://",
+        creator=lambda: psycopg.connect(server.dsn, dbname="shop"),
+        poolclass=sqlalchemy.NullPool,
+    )
+    with engine.connect() as connection:
+        assert SqlAlchemyOutbox().database(connection) == name
+    assert name_of(server, dbname="staging") == f"staging.public@{identifier}"
+    assert name_of(server, dbname="shop", options="-c search_path=tenant") == f"shop.tenant@{identifier}"
+    with psycopg.connect(server.dsn, dbname="shop") as db:
+        db.execute("REVOKE EXECUTE ON FUNCTION pg_control_system() FROM PUBLIC")
+    assert name_of(server, dbname="shop", user="relay") == "shop.public"

@@ -83,7 +83,7 @@ async def test_each_cause_shows_in_doctor_console_and_metrics_until_it_is_fixed(
         async with relaying(bus, tmp_path):
             titles = await eventually(findings, lambda found: any("aside 2" in each for each in found))
             assert [each.split()[-1] for each in titles[:3]] == ["'misspelt'", "'windowless'", "'strict'"]
-            assert titles[0].startswith("A row of outbox 'holdfast_outbox' has waited 3")
+            assert titles[0].startswith(f"A row of outbox 'holdfast_outbox' in '{tmp_path}/db' has waited 3")
             assert "misspelt" in (await console.get("/")).text
             await eventually(ages, lambda found: found == [1, 2, 3])
 

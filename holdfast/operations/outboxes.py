@@ -1,0 +1,62 @@
+"""Decides what about outboxes and their relays needs a person."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from holdfast import Activity
+from holdfast.common.outboxes import FORBIDDEN_TOPICS
+from holdfast.operations.findings import BEHIND_SECONDS, Finding
+from holdfast.text.rounding import duration
+from holdfast.text.shell import command
+from holdfast.text.sizes import counted
+
+#: A relay is missing if its outbox has not been read for this many seconds.
+_MISSING_SECONDS = 300
+
+
+def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
+    """Yield the findings about committed events that no relay publishes."""
+    for table, database, seconds in _missing_relays(activity)[:limit]:
+        title = f"No relay has read outbox {_name(table, database)} for {duration(seconds)}"
+        advice = "Start the relay. If it runs, its log says why it cannot read the database."
+        yield Finding("relay_missing", "warn", title, advice)
+    late = [each for each in activity.outboxes if each[-1] >= BEHIND_SECONDS]
+    for table, database, topic, rows, age in sorted(late, key=lambda each: -each[-1])[:limit]:
+        title = f"A row of outbox {_name(table, database)} has waited {duration(age)} for "
+        advice = "The relay's log has the cause. Check that the topic exists and has an idempotency_ttl."
+        subject, look = f"topic {topic!r}", command("topic describe", topic)
+        if topic == FORBIDDEN_TOPICS:
+            subject, look = "a topic without a grant", ""
+            advice = "The relay's log names the topic. Correct the row's topic, or grant the relay `publish`."
+        elif rows:
+            advice = (
+                "Rows of this topic are set aside. In strict order, the later rows of their keys wait too."
+            )
+        yield Finding("outbox_late", "warn", title + subject, advice, ("topics",), look)
+    for table, database, topic, rows, _ in [each for each in activity.outboxes if each[3]][:limit]:
+        title = f"Outbox {_name(table, database)} has set aside {counted(rows, 'row')} for topic {topic!r}"
+        advice = (
+            "The table's column `failed` has the cause. Fix it and call outbox.resend(), or delete the rows."
+        )
+        yield Finding("outbox_set_aside", "warn", title, advice, ("topics",))
+
+
+def _missing_relays(activity: Activity) -> list[tuple[str, str, float]]:
+    """Return the outboxes that no relay reads, by the rule of the alert HoldfastRelayMissing.
+
+    Before release 0.9, relays and brokers named no database. Such a report may be about any table of its
+    name, so it counts for all of them. It counts as an outbox of its own only if no database is known.
+    """
+    unnamed = {table: seconds for table, database, seconds in activity.relays if not database}
+    named = {table for table, database, _ in activity.relays if database}
+    unread = [
+        (table, database, min(seconds, unnamed.get(table, seconds)))
+        for table, database, seconds in activity.relays
+        if database or table not in named
+    ]
+    return [each for each in unread if each[-1] > _MISSING_SECONDS]
+
+
+def _name(table: str, database: str) -> str:
+    return f"{table!r} in {database!r}" if database else repr(table)
