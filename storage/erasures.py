@@ -10,7 +10,7 @@ from holdfast.storage import journal
 from holdfast.storage.port import Reader, Table, Writer
 
 # The first byte of a key says what the row holds. The table is empty below feature level 4.
-# lineage.py uses the bytes "a", "c" and "l", and withdrawn.py uses "w".
+# lineage.py uses the bytes "a", "c" and "l", and withdrawn.py uses "v" and "w".
 _DEFINITION = b"d"  # This row maps a number to a serialised Erasure, which never changes.
 _ID = b"i"  # This row maps the caller's id to the erasure's number.
 _PROGRESS = b"p"  # This row maps a number to a serialised ErasureProgress.

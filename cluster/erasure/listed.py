@@ -5,6 +5,7 @@ from __future__ import annotations
 from holdfast.cluster.erasure.copies import CopyPaths
 from holdfast.cluster.erasure.scope import describe
 from holdfast.common.copies import CopyRule, Place
+from holdfast.common.withdrawals import fingerprint
 from holdfast.records import DecodedBatch
 from holdfast.storage import bits, topics, withdrawn
 from holdfast.storage.batch_rows import IndexRow
@@ -47,10 +48,24 @@ class ListedRecords:
         return [
             row.base_offset + at
             for at, headers in enumerate(batch.headers)
-            if any(self._has(reader, it) for it in self._rule.originals(topic, headers, row.append_time_us))
+            if any(
+                self._is_listed(reader, original) and self._resembles(reader, original, batch, at)
+                for original in self._rule.originals(topic, headers, row.append_time_us)
+            )
         ]
 
-    def _has(self, reader: Reader, place: Place) -> bool:
+    def _is_listed(self, reader: Reader, place: Place) -> bool:
         topic_id, partition, offset = place
         chunk, bit = divmod(offset, bits.CHUNK_BITS)
         return bool(withdrawn.read(reader, self._number, topic_id, partition, chunk) >> bit & 1)
+
+    def _resembles(self, reader: Reader, original: Place, batch: DecodedBatch, at: int) -> bool:
+        """Tell whether a record has the timestamp and the value of the listed record that it names."""
+        known = withdrawn.read_fingerprint(reader, self._number, *original)
+        # If something else has removed the original first, the headers are the only evidence that is left.
+        return known is None or known == fingerprint_in(batch, at)
+
+
+def fingerprint_in(batch: DecodedBatch, at: int) -> int:
+    """Return the fingerprint of the record at index ``at`` of a batch."""
+    return fingerprint(batch.timestamps_us[at], batch.values[at], batch.headers[at])

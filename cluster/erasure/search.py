@@ -11,7 +11,7 @@ from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.delivery.dead_letters.record_format import Plain, append_op, column
 from holdfast.cluster.erasure.chunk_draft import ChunkDraft
 from holdfast.cluster.erasure.copies import is_copy_of_removed
-from holdfast.cluster.erasure.listed import ListedRecords
+from holdfast.cluster.erasure.listed import ListedRecords, fingerprint_in
 from holdfast.cluster.erasure.object_order import ObjectOrder
 from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.state.archive_ops import store_op
@@ -63,8 +63,8 @@ class Search:
     ) -> None:
         self._hashes = frozenset(erasure.key_hashes)
         self._listed = ListedRecords(number, progress) if erasure.HasField("withdrawal") else None
-        #: The offsets of the copies from after a withdrawal's cut, by partition.
-        self._late_copies: dict[int, list[int]] = {}
+        #: The fingerprint of each record that a withdrawal's step removes, by partition and offset.
+        self._withdrawn: dict[int, dict[int, int]] = {}
         self._progress = progress
         self.step = log_pb2.EraseStepOp(number=number, revision=progress.revision, next=progress.cursor)
         self.topic = ""
@@ -154,9 +154,11 @@ class Search:
         """Return the framed operation of a step that is ready."""
         step, batches = self.step, self._draft.batches
         step.records = self.records
-        del step.late_copies[:]
-        for partition, offsets in sorted(self._late_copies.items()):
-            step.late_copies.extend(to_blocks(partition, offsets))
+        del step.late_copies[:], step.fingerprints[:]
+        for partition, removed in sorted(self._withdrawn.items()):
+            step.fingerprints.add(partition=partition, offsets=removed.keys(), values=removed.values())
+            if self._progress.pass_number != MAIN_PASS:
+                step.late_copies.extend(to_blocks(partition, removed))
         if self._draft:
             step.rewrite.CopyFrom(self._draft.op.rewrite)
         if self._tombstones:
@@ -225,20 +227,26 @@ class Search:
         elif self._progress.pass_number == MAIN_PASS:
             listed = self._listed.offsets_in(reader, row)
             if found := [each for each in listed if not row.is_removed(each)]:
-                self._remove(reader, topic, row, found, self._decode(reader, row))
+                self._withdraw(reader, topic, row, found, self._decode(reader, row))
             self._budget -= _ROW_COST
             return len(listed)
         else:
             batch = self._decode(reader, row)
             if found := self._listed.copies_in(reader, topic.name, row, batch):
-                self._remove(reader, topic, row, found, batch)
-                self._late_copies.setdefault(row.partition, []).extend(found)
+                self._withdraw(reader, topic, row, found, batch)
         return row.next_offset - offset
 
     def _decode(self, reader: Reader, row: IndexRow) -> DecodedBatch:
         batch = read_decoded(reader, row)
         self._budget -= _ROW_COST + row.count + row.length // _BYTES_PER_RECORD
         return batch
+
+    def _withdraw(
+        self, reader: Reader, topic: TopicRow, row: IndexRow, offsets: list[int], batch: DecodedBatch
+    ) -> None:
+        self._remove(reader, topic, row, offsets, batch)
+        removed = self._withdrawn.setdefault(row.partition, {})
+        removed.update((offset, fingerprint_in(batch, offset - row.base_offset)) for offset in offsets)
 
     def _remove(
         self, reader: Reader, topic: TopicRow, row: IndexRow, offsets: list[int], batch: DecodedBatch

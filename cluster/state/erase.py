@@ -107,7 +107,7 @@ def erase_step(
     is_withdrawal = progress.HasField("withdrawal")
     if is_withdrawal and op.records and op.topic_id not in progress.topic_ids:
         raise _invalid("topic_id", "a step removes records from a topic that its withdrawal does not cover")
-    withdrawal.check_blocks(op.late_copies)
+    withdrawal.check_step(op)
     places = {each.name: due_place(context, op.topic_id, each) for each in op.delayed}
     length = sum(batch.length for batch in op.tombstones.batches)
     tombstones = (op.tombstones, blob_start + blob_length - length, length)
@@ -130,7 +130,7 @@ def erase_step(
         edit.remove(op.topic_id, name, place)
     edit.finish()
     if is_withdrawal and op.records:
-        withdrawal.list_blocks(w, op.number, op.topic_id, op.late_copies)
+        withdrawal.note_removed(w, op)
         progress.withdrawal.records[list(progress.topic_ids).index(op.topic_id)] += op.records
         progress.withdrawal.late_copies += op.records if op.late_copies else 0
     progress.revision += 1

@@ -84,6 +84,7 @@ SINCE: Mapping[str, Feature] = {
     "holdfast.v1.SettleOp.erased_at": ERASE,
     "holdfast.v1.EraseStepOp.swap": ARCHIVE,
     "holdfast.v1.EraseStepOp.late_copies": WITHDRAWALS,
+    "holdfast.v1.EraseStepOp.fingerprints": WITHDRAWALS,
     "holdfast.v1.Erasure.withdrawal": WITHDRAWALS,
     "holdfast.v1.Erasure.withdrawal_hash": WITHDRAWALS,
     "holdfast.v1.OpenObjectOp.salt": TWINS,

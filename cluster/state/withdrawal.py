@@ -15,6 +15,7 @@ from holdfast.storage import bits, topics, withdrawn
 from holdfast.storage.port import Reader, Writer
 from holdfast.storage.topics import TopicRow
 from holdfast.v1.erasures_pb2 import OffsetBlock, Withdrawal
+from holdfast.v1.log_pb2 import EraseStepOp
 
 _MAX_WINDOW_CHARACTERS = 100
 
@@ -55,6 +56,18 @@ def check_blocks(blocks: Iterable[OffsetBlock]) -> None:
         places.append((block.partition, block.first_offset))
     if any(before >= after for before, after in pairwise(places)):
         raise _invalid("blocks", "the blocks of a topic must be sorted by partition and offset, and differ")
+
+
+def check_step(op: EraseStepOp) -> None:
+    """Check the form of what a step says about the records that it removes.
+
+    Raises:
+        InvalidArgumentError: it is malformed.
+    """
+    check_blocks(op.late_copies)
+    for each in op.fingerprints:
+        if len(each.offsets) != len(each.values) or min(each.offsets, default=0) < 0:
+            raise _invalid("fingerprints", "each fingerprint needs one offset, which is not negative")
 
 
 def check_topics(r: Reader, given: Withdrawal) -> None:
@@ -111,6 +124,14 @@ def list_blocks(w: Writer, number: int, topic_id: int, blocks: Iterable[OffsetBl
     for block in blocks:
         chunk = block.first_offset // bits.CHUNK_BITS
         withdrawn.add(w, number, topic_id, block.partition, chunk, bits_of(block))
+
+
+def note_removed(w: Writer, op: EraseStepOp) -> None:
+    """Store what a withdrawal needs to recognise the copies of the records that a checked step removes."""
+    list_blocks(w, op.number, op.topic_id, op.late_copies)
+    for each in op.fingerprints:
+        found = zip(each.offsets, each.values, strict=True)
+        withdrawn.add_fingerprints(w, op.number, op.topic_id, each.partition, found)
 
 
 def counts_of(given: Withdrawal) -> dict[str, int]:

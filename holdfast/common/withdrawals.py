@@ -64,7 +64,7 @@ class Selection:
             check_size(len(self._blocks) + 1, 0)
             block = self._blocks[key] = array("I", [0]) * BLOCK_OFFSETS
         self.counts[record.topic] += not block[at]
-        block[at] = _fingerprint(record)
+        block[at] = fingerprint(record.timestamp_us, record.value, record.headers)
 
     def is_copy(self, record: StoredRecord) -> bool:
         """Tell whether a record is a copy of a listed one, by its headers, its timestamp and its value.
@@ -75,7 +75,8 @@ class Selection:
         for topic_id, partition, offset in originals:
             at = offset % BLOCK_OFFSETS
             block = self._blocks.get((topic_id, partition, offset - at))
-            if block is not None and block[at] and block[at] == _fingerprint(record):
+            listed = 0 if block is None else block[at]
+            if listed and listed == fingerprint(record.timestamp_us, record.value, record.headers):
                 return True
         return False
 
@@ -88,7 +89,7 @@ class Selection:
         message = erasures_pb2.Withdrawal(cut=self._scope.cut, window_from=window_from, window_to=window_to)
         topics = {each.id: message.topics.add(name=each.name, id=each.id) for each in self._scope.topics}
         for (topic_id, partition, first), block in sorted(self._blocks.items()):
-            listed = (first + at for at, fingerprint in enumerate(block) if fingerprint)
+            listed = (first + at for at, is_listed in enumerate(block) if is_listed)
             topics[topic_id].blocks.extend(to_blocks(partition, listed))
         check_size(len(self._blocks), message.ByteSize())
         return message
@@ -134,8 +135,8 @@ def check_size(blocks: int, size: int) -> None:
         )
 
 
-def _fingerprint(record: StoredRecord) -> int:
+def fingerprint(timestamp_us: int, value: bytes, headers: Headers) -> int:
     """Return a number other than 0 for what every copy keeps of its original."""
     # A route to a compacted topic replaces an empty value, and then adds this header.
-    value = b"" if any(name == EVENT_EMPTY for name, _ in record.headers) else record.value
-    return zlib.crc32(value, zlib.crc32(b"%d" % record.timestamp_us)) or 1
+    kept = b"" if any(name == EVENT_EMPTY for name, _ in headers) else value
+    return zlib.crc32(kept, zlib.crc32(b"%d" % timestamp_us)) or 1

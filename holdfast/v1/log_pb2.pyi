@@ -1126,7 +1126,7 @@ class ReplayRow(_message.Message):
     def __init__(self, definition: _Optional[_Union[_replays_pb2.ReplayDefinition, _Mapping]] = ..., id: _Optional[int] = ..., windows: _Optional[_Iterable[_Union[ReplayWindow, _Mapping]]] = ..., paused: bool = ..., rate: _Optional[float] = ..., started_by: _Optional[str] = ..., started_at_us: _Optional[int] = ..., counted: bool = ...) -> None: ...
 
 class EraseStepOp(_message.Message):
-    __slots__ = ("number", "revision", "next", "searched", "records", "topic_id", "delayed", "tombstones", "rewrite", "swap", "late_copies")
+    __slots__ = ("number", "revision", "next", "searched", "records", "topic_id", "delayed", "tombstones", "rewrite", "swap", "late_copies", "fingerprints")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     NEXT_FIELD_NUMBER: _ClassVar[int]
@@ -1138,6 +1138,7 @@ class EraseStepOp(_message.Message):
     REWRITE_FIELD_NUMBER: _ClassVar[int]
     SWAP_FIELD_NUMBER: _ClassVar[int]
     LATE_COPIES_FIELD_NUMBER: _ClassVar[int]
+    FINGERPRINTS_FIELD_NUMBER: _ClassVar[int]
     number: int
     revision: int
     next: EraseCursor
@@ -1149,7 +1150,18 @@ class EraseStepOp(_message.Message):
     rewrite: RewriteOp
     swap: StoreChunksOp
     late_copies: _containers.RepeatedCompositeFieldContainer[_erasures_pb2.OffsetBlock]
-    def __init__(self, number: _Optional[int] = ..., revision: _Optional[int] = ..., next: _Optional[_Union[EraseCursor, _Mapping]] = ..., searched: _Optional[int] = ..., records: _Optional[int] = ..., topic_id: _Optional[int] = ..., delayed: _Optional[_Iterable[_Union[DueRecord, _Mapping]]] = ..., tombstones: _Optional[_Union[AppendOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., swap: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., late_copies: _Optional[_Iterable[_Union[_erasures_pb2.OffsetBlock, _Mapping]]] = ...) -> None: ...
+    fingerprints: _containers.RepeatedCompositeFieldContainer[Fingerprints]
+    def __init__(self, number: _Optional[int] = ..., revision: _Optional[int] = ..., next: _Optional[_Union[EraseCursor, _Mapping]] = ..., searched: _Optional[int] = ..., records: _Optional[int] = ..., topic_id: _Optional[int] = ..., delayed: _Optional[_Iterable[_Union[DueRecord, _Mapping]]] = ..., tombstones: _Optional[_Union[AppendOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., swap: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., late_copies: _Optional[_Iterable[_Union[_erasures_pb2.OffsetBlock, _Mapping]]] = ..., fingerprints: _Optional[_Iterable[_Union[Fingerprints, _Mapping]]] = ...) -> None: ...
+
+class Fingerprints(_message.Message):
+    __slots__ = ("partition", "offsets", "values")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    offsets: _containers.RepeatedScalarFieldContainer[int]
+    values: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., values: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class EraseCursor(_message.Message):
     __slots__ = ("topic_id", "partition", "offset", "due_us", "delayed_number")

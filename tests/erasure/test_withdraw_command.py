@@ -99,6 +99,25 @@ def test_records_that_come_during_the_question_stay_and_later_copies_go(shop, mo
     assert saved() == BAD
 
 
+def test_a_late_dead_letter_from_before_the_topic_was_recreated_stays(shop):
+    shop.bus.create_topic("dead")
+    shop.bus.delete_route("ab")
+    shop.bus.delete_topic("a")
+    shop.bus.create_topic("a", partitions=2)
+    shop.bus.create_group("idle", GroupDefinition(topics="a", dead_letter="dead"))
+    for n in EVERYTHING:
+        shop.test.publish("a", {"n": 100 + n}, f"k{n}")
+    preview = shop.bus.withdraw("a", **ALL, dry_run=True)
+
+    @shop.test.subscriber("b", group="g", dead_letter="dead", start="earliest")
+    async def reject(_: dict):
+        raise holdfast.RejectRecord("no")
+
+    shop.test.settle()
+    assert shop.bus.apply_withdrawal(preview, save="saved").late_copies == 0
+    assert numbers(shop, "dead") == EVERYTHING
+
+
 def test_times_are_append_times_and_the_end_is_exclusive(shop):
     times = []
     for n in (20, 21, 22):

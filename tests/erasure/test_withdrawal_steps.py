@@ -3,14 +3,17 @@
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from holdfast.backup.erasing import erase_again
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.erasure import search
 from holdfast.cluster.state.erase import progress_of_erasure
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.withdrawals import BLOCK_OFFSETS, MAX_BLOCKS, to_blocks
 from holdfast.storage import erasures, journal
 from holdfast.storage.port import Table
+from holdfast.v1 import log_pb2
 from tests.support.erase_kit import erase, finish, plan
 from tests.support.replica_kit import delete
 from tests.support.routing_kit import Routed, record, set_route
@@ -82,6 +85,27 @@ def test_a_late_copy_goes_even_if_something_else_has_removed_its_listed_original
     assert held(bus, "abc") == [[b"good"]] * 3
 
 
+@pytest.mark.parametrize("differs", [{"value": b"corrected"}, {"timestamp_us": 8}])
+@pytest.mark.parametrize(("topic", "header"), [("b", "ab/a/0/0"), ("c", "bc/b/0/0")])
+def test_a_late_record_that_has_only_the_headers_of_a_copy_stays(topic, header, differs):
+    bus = chain()
+    listed = select(bus.w, "a")
+    bus.drain()
+    lookalike = replace(record(b"bad", **{"holdfast-route": header}), **differs)
+    bus.publish(topic, lookalike, partition=1)
+    bus.do(withdraw(listed))
+    finish(bus)
+    assert held(bus, [topic]) == [[lookalike.value, b"good"]]
+
+
+def test_a_step_with_malformed_fingerprints_is_refused():
+    bus = chain()
+    bus.do(withdraw(select(bus.w, "a")))
+    for offsets, values in (([0], []), ([-1], [1])):
+        step = log_pb2.EraseStepOp(number=1, fingerprints=[{"offsets": offsets, "values": values}])
+        assert bus.refused(encode_op(log_pb2.Op(erase_step=step)))[1] == {"field": "fingerprints"}
+
+
 def test_a_step_of_a_route_that_was_planned_before_the_end_is_refused():
     bus = chain()
     steps = bus.plan()
@@ -122,7 +146,7 @@ def test_the_list_evicts_no_erasure_is_dropped_and_demands_no_vacuum():
     bus.do(withdraw(select(bus.w, "a")))
     assert list(bus.w.scan_keys(Table.ERASURES, b"w", b"x"))
     finish(bus)
-    assert not list(bus.w.scan_keys(Table.ERASURES, b"w", b"x"))
+    assert not list(bus.w.scan_keys(Table.ERASURES, b"v", b"x"))
     assert not erasures.needs_vacuum(bus.w)
     bus.do(erase("a"))
     finish(bus)
