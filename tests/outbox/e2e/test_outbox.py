@@ -312,7 +312,8 @@ async def test_a_refused_row_is_a_finding_until_it_is_resent(clean, watch, tmp_p
         await bus.set_schema("parcels", int)
         relay = Relay(bus, outbox, lambda: psycopg.connect(clean.dsn), poll=0.01)
         running = asyncio.create_task(relay.run())
-        await until_findings("Outbox 'holdfast_outbox' has set aside 1 row for topic 'parcels'")
+        name = f"'holdfast_outbox' in {outbox.database(watch)!r}"
+        await until_findings(f"Outbox {name} has set aside 1 row for topic 'parcels'")
         await bus.delete_schema("parcels")
         assert outbox.resend(watch, "other") == 0
         async with await psycopg.AsyncConnection.connect(clean.dsn) as connection:
