@@ -32,7 +32,8 @@ def test_the_pinned_packages_have_wheels(python, tmp_path):
         for pin in (Requirement(line) for line in lines if not line.startswith("#"))
         if pin.name != WITHOUT_WHEEL and (not pin.marker or pin.marker.evaluate({"python_version": python}))
     ]
-    options = ["--dry-run", "--no-deps", "--only-binary=:all:", f"--python-version={python}"]
+    # Some packages refuse the first patch releases of a Python, and pip would assume the very first.
+    options = ["--dry-run", "--no-deps", "--only-binary=:all:", f"--python-version={python}.99"]
     subprocess.run([*INSTALL, *options, "--target", tmp_path, *pins], check=True)
 
 
