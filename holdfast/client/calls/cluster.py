@@ -205,13 +205,14 @@ class ClusterCalls(Calls):
         Raises:
             FailedPreconditionError: a broker runs an older release, or is unreachable.
         """
-        # An old leader knows of no higher level, so it would report success instead of refusing.
         view = await self._view()
-        if view and view.leader and view.level and view.leader.highest_level < view.level.highest_level:
+        leader, newest = (view.leader, view.level) if view else (None, None)
+        # An old leader that is at its own highest level would change nothing, and report success.
+        if leader and newest and leader.highest_level <= leader.level < newest.highest_level:
             raise FailedPreconditionError(
-                f"feature level {view.level.highest_level} waits for {view.leader.node_id}, which runs an "
-                "older release",
-                metadata={"node": view.leader.node_id},
+                f"feature level {newest.highest_level} waits for {leader.node_id}, which runs an older "
+                "release",
+                metadata={"node": leader.node_id},
             )
         await self._change(Cluster.RaiseLevel, cluster_pb2.RaiseLevelRequest(without=list(without)), timeout)
 
