@@ -37,6 +37,7 @@ class WorkerStart(ExitStack):
         self.bus: holdfast.Client | holdfast.SyncClient | None = None
         self._health, self._channel, self._grace = health, channel, grace
         self._port: int | None = None
+        self._has_cancelled = False
         self._status = WorkerStatus(WorkerState.STARTING)
         self._report_sound_start = start_reporter()
         # A record can end the process before the supervisor's next request, so each join checks the status.
@@ -71,7 +72,9 @@ class WorkerStart(ExitStack):
             os.kill(os.getpid(), signal.SIGTERM)
 
     def _cancel(self) -> None:
-        if self.bus:
+        # The supervisor repeats its request, and each abort would report the abandoned threads again.
+        if self.bus and not self._has_cancelled:
+            self._has_cancelled = True
             self.bus._abort()
 
     @contextmanager

@@ -10,6 +10,7 @@ import sys
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import httpx
 import pytest
@@ -17,6 +18,7 @@ import pytest
 import holdfast
 from holdfast.cli.run import run
 from holdfast.integrations.running import supervisor
+from holdfast.integrations.running.start import WorkerStart
 from holdfast.testing import embedded_broker
 from tests.support.waiting import eventually
 
@@ -101,6 +103,14 @@ async def test_a_killed_worker_is_replaced_and_a_signal_to_all_processes_counts_
         assert await process.wait() == 0
         await logged("first ended")
         await eventually(lambda: not runs(child))
+
+
+def test_a_repeated_request_cancels_the_calls_only_once():
+    with WorkerStart(None) as start:
+        start.bus = Mock()
+        start._cancel()
+        start._cancel()
+    start.bus._abort.assert_called_once_with()
 
 
 CLOSING = """
