@@ -10,13 +10,15 @@ from typing import Protocol
 
 from holdfast.common.copies import CopyRule
 from holdfast.errors import LimitExceededError
-from holdfast.headers import EVENT_EMPTY
+from holdfast.headers import DEAD_TOPIC, EVENT_EMPTY, ROUTE
 from holdfast.records import Headers
 from holdfast.v1 import erasures_pb2
 
 BLOCK_OFFSETS = 4_096
 #: A withdrawal is one log entry, and each of its blocks becomes a row.
 MAX_BYTES, MAX_BLOCKS = 2 << 20, 16_384
+#: ``Selection.resembles_copy`` compares with this many records. The oldest ones are taken.
+_MAX_SAMPLES = 100_000
 
 
 class StoredRecord(Protocol):
@@ -51,6 +53,8 @@ class Selection:
         self._ids = {topic.name: topic.id for topic in scope.topics}
         #: Each block has the fingerprint of each listed record, and 0 for the other offsets.
         self._blocks: dict[tuple[int, int, int], array[int]] = {}
+        #: The timestamps and fingerprints of the first listed records.
+        self._samples: set[tuple[int, int]] = set()
 
     def add(self, record: StoredRecord) -> None:
         """List a record. The same record again changes nothing.
@@ -65,6 +69,8 @@ class Selection:
             block = self._blocks[key] = array("I", [0]) * BLOCK_OFFSETS
         self.counts[record.topic] += not block[at]
         block[at] = fingerprint(record.timestamp_us, record.value, record.headers)
+        if len(self._samples) < _MAX_SAMPLES:
+            self._samples.add((record.timestamp_us, block[at]))
 
     def is_copy(self, record: StoredRecord) -> bool:
         """Tell whether a record is a copy of a listed one, by its headers, its timestamp and its value.
@@ -79,6 +85,16 @@ class Selection:
             if listed and listed == fingerprint(record.timestamp_us, record.value, record.headers):
                 return True
         return False
+
+    def resembles_copy(self, record: StoredRecord) -> bool:
+        """Tell whether a copy of any record has the timestamp and the value of a listed one.
+
+        That proves nothing. But no header leads to a copy of a copy, once the copy between them is gone.
+        """
+        if not any(name in (ROUTE, DEAD_TOPIC) for name, _ in record.headers):
+            return False
+        sample = record.timestamp_us, fingerprint(record.timestamp_us, record.value, record.headers)
+        return sample in self._samples
 
     def withdrawal(self, window_from: str, window_to: str) -> erasures_pb2.Withdrawal:
         """Return the message that lists the records.

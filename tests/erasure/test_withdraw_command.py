@@ -298,6 +298,29 @@ def test_a_cut_that_retention_has_passed_is_refused_with_advice_that_works(shop)
     assert shop.bus.withdraw("a", start=time, end="latest", save="saved").by_topic == {"a": 1, "b": 1, "c": 0}
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_warning_names_the_topic_that_keeps_copies_of_vanished_copies(shop, is_deleted):
+    if is_deleted:
+        shop.bus.delete_route("ab")
+        shop.bus.delete_topic("b")
+    else:
+        shop.bus.change_topic("b", retention_ms=60_000)
+        shop.test.advance(600)
+    assert re.search("c keeps at least 5 records .* withdraw from c too", shop(f"{LINE} --yes").err)
+    assert [numbers(shop, topic) for topic in "ac"] == [GOOD, EVERYTHING]
+    shop(f"{LINE.replace(' a ', ' c ')}-too --yes")
+    assert numbers(shop, "c") == GOOD
+
+
+def test_a_record_that_is_rejected_after_its_withdrawal_makes_no_dead_letter(shop):
+    shop.bus.create_topic("dead")
+    shop.bus.create_group("g", GroupDefinition(topics="a", ordering="none", dead_letter="dead"))
+    held = shop.bus.receive("g", 10)
+    shop(f"{LINE} --yes")
+    shop.bus.settle([], nacks=[holdfast.Nack(each.token, kind="reject") for each in held])
+    assert numbers(shop, "dead") == GOOD
+
+
 def test_too_many_records_are_refused_before_the_file(shop, monkeypatch):
     monkeypatch.setattr(withdrawals, "MAX_BLOCKS", 2)
     assert "shorter windows" in shop(f"{LINE} --yes", status=1).err

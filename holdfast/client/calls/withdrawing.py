@@ -155,12 +155,18 @@ class WithdrawalCalls(ReadingCalls, TopicCalls, GroupCalls, EraseCalls):
         missed: list[int] = []
         window = self._read([topic], start, end, on_progress, timeout, missed.append)
         matches = await _find_matches(window, matching)
-        selection, originals = Selection(scope), OffsetSet()
+        selection, originals, lookalikes = Selection(scope), OffsetSet(), Counter[str]()
         if matches.count:
             log = self._read(names, start, cut, on_progress, timeout)
-            originals = await _select(log, topic, matches, selection)
+            originals, lookalikes = await _select(log, topic, matches, selection)
         message = selection.withdrawal(bound_text(start), bound_text(end))
         warnings = [f"{missed_in_words(count)}; any copies of those stay" for count in missed]
+        warnings += (
+            f"{name} keeps at least {counted(count, 'record')} with the timestamp and value of a selected "
+            "one, because the headers name another original. If that original was a copy that has expired "
+            f"or was deleted, withdraw from {name} too"
+            for name, count in lookalikes.items()
+        )
         if matching is not None and matching.failures.count:
             warnings.append(f"records stay because {matching.failures.in_words('the condition')}")
         if originals.count and info.idempotency_ttl_ms:
@@ -285,9 +291,13 @@ async def _find_matches(window: AsyncGenerator[Batch, None], matching: ReplayFil
 
 async def _select(
     log: AsyncGenerator[Batch, None], topic: str, matches: OffsetSet, selection: Selection
-) -> OffsetSet:
-    """Add the matches and their copies to a selection, and return the matches that are no such copies."""
-    originals = OffsetSet()
+) -> tuple[OffsetSet, Counter[str]]:
+    """Add the matches and their copies to a selection.
+
+    Returns:
+        The matches that are no such copies, and how many records of other topics only resemble copies.
+    """
+    originals, lookalikes = OffsetSet(), Counter[str]()
     async with aclosing(log):
         async for batch in log:
             for record in batch:
@@ -297,7 +307,9 @@ async def _select(
                 elif record.topic == topic and matches.has(record.partition, record.offset):
                     selection.add(record)
                     originals.add(record.partition, record.offset)
-    return originals
+                elif record.topic != topic and selection.resembles_copy(record):
+                    lookalikes[record.topic] += 1
+    return originals, lookalikes
 
 
 def _new_targets(answer: pb.EraseResponse, preview: Withdrawal) -> list[str]:
