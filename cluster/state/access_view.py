@@ -91,9 +91,11 @@ class Rules:
         """Tell whether an identity has any right to a topic or group, and so may see its name."""
         return any(self.allows(identity, action, kind, name) is not None for action in _NAMES.values())
 
-    def knows(self, identity: str) -> bool:
-        """Tell whether an identity has any grant."""
-        return identity in self._identities
+    def knows(self, identity: str, action: str | None = None) -> bool:
+        """Tell whether an identity has any grant, or one that allows ``action`` on some name."""
+        if action is None:
+            return identity in self._identities
+        return (identity, action) in self._grants or self._find(identity, action, "cluster", "") is not None
 
     def _find(self, identity: str, action: str, kind: Kind, name: str) -> Grant | None:
         if kind != "cluster":

@@ -312,8 +312,8 @@ class Relay:
                     logger.warning(text, self._outbox.table, topic, "set aside" if rows else "late", error)
                 oldest_forbidden = stuck.get(FORBIDDEN_TOPICS, Backlog()).age
                 if isinstance(error, PermissionDeniedError) and age > oldest_forbidden:
-                    # Report the topic as FORBIDDEN_TOPICS, which needs no grant. That report is later cleared
-                    # like the report of any stuck topic.
+                    # Report the topic as FORBIDDEN_TOPICS, for which any grant to publish is enough. That
+                    # report is later cleared like the report of any stuck topic.
                     stuck[FORBIDDEN_TOPICS] = Backlog(age=age)
                     due.append(FORBIDDEN_TOPICS)
 

@@ -44,6 +44,11 @@ class Need(NamedTuple):
 
 #: This permission covers brokers, members, backups, grants and tokens.
 ADMINISTER = Need("manage", "cluster", CLUSTER)
+#: Any grant at all gives this permission. A call needs it if its service reads stored names before it knows
+#: which grant to demand, because the answer would tell a caller without grants which names exist.
+SOME_GRANT = Need(None, "cluster", CLUSTER)
+#: The grant to publish to any one topic gives this permission.
+PUBLISH_SOMEWHERE = Need("publish", "cluster", CLUSTER)
 #: No caller has this permission, because only brokers write the audit trail.
 WRITE_TRAIL = Need("publish", "topic", AUDIT_TOPIC)
 #: Only administrators may change or delete the audit topic, even if another grant's pattern matches its name.
@@ -156,6 +161,8 @@ class Policy:
 
     def allows(self, identity: str, need: Need) -> bool:
         """Tell whether an identity has a permission."""
+        if need in (SOME_GRANT, PUBLISH_SOMEWHERE):
+            return self.rules.knows(identity, need.action)
         if need.action is None:
             return self.rules.allows_some(identity, need.kind, need.name)
         return self.grant_for(identity, need) is not None
@@ -231,6 +238,8 @@ def refusal(identity: str, need: Need) -> HoldfastError:
             f"{identity} may not manage {AUDIT_TOPIC}: only an administrator may change or delete it",
             metadata={"identity": identity, "action": "manage", "resource": AUDIT_TOPIC},
         )
+    if need in (SOME_GRANT, PUBLISH_SOMEWHERE):
+        return _lacks_any_grant(identity, need.action)
     action = need.action or "consume"
     preposition = " to" if action == "publish" else ""
     what = {"cluster": "the cluster", "group": f"group {need.name[:256]}", "topic": need.name[:256]}[
@@ -246,5 +255,18 @@ def refusal(identity: str, need: Need) -> HoldfastError:
         )
     return PermissionDeniedError(
         f"{identity} may not {action}{preposition} {what}; an administrator can allow it: {command}",
+        metadata=facts,
+    )
+
+
+def _lacks_any_grant(identity: str, action: Action | None) -> HoldfastError:
+    """Build the error for a caller that has no grant of an action, or with None no grant at all."""
+    lacked = f"no grant to {action}" if action else "no grant"
+    command = shlex.join(("holdfast", "auth", "allow", identity, action or "ACTION", "NAME"))
+    facts = {"identity": identity, "action": action or "", "resource": ""}
+    if identity == ANONYMOUS:
+        return UnauthenticatedError(f"anonymous callers have {lacked}. {_PROOFS}", metadata=facts)
+    return PermissionDeniedError(
+        f"{identity} has {lacked}, and this call needs one; an administrator can give one: {command}",
         metadata=facts,
     )

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
-from holdfast.rpc.access.policy import ADMINISTER, Action, Need
+from holdfast.rpc.access.policy import ADMINISTER, SOME_GRANT, Action, Need
 
 
 class Free(Enum):
@@ -20,7 +20,7 @@ class Free(Enum):
     #: The caller must be authenticated, unless anonymous callers have at least one grant.
     KNOWN = "known"
     #: The service checks the permission itself, once it knows which resources the call uses. This is for hot
-    #: paths, and for checks that read the stored state.
+    #: paths, and for lists. A service that looks a name up before it checks declares ``some_grant`` instead.
     SERVICE = "service"
 
 
@@ -48,6 +48,11 @@ def on_group(action: Action | None, field: str = "group") -> Callable[[Any], Ite
 def administer(request: Any) -> Iterable[Need]:
     """Require an administrator."""
     return (ADMINISTER,)
+
+
+def some_grant(request: Any) -> Iterable[Need]:
+    """Require any grant. The service then demands the right one, which depends on what is stored."""
+    return (SOME_GRANT,)
 
 
 #: The rules of gRPC's own services, by path.

@@ -30,7 +30,7 @@ from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.paging import visible_page
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.routes import may_read_sources, may_see, to_define
-from holdfast.rpc.access.rules import Free, on_topic
+from holdfast.rpc.access.rules import Free, on_topic, some_grant
 from holdfast.rpc.features.routes.repairs import Repairs, Start
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid
@@ -104,7 +104,7 @@ class RouteService(Service):
 
     @call(
         "Routes/SeekRoute",
-        Free.SERVICE,
+        some_grant,
         audit=lambda request: AuditEvent("seek route", f"route:{request.name}", request, is_decision=True),
         leader=True,
     )
@@ -140,7 +140,7 @@ class RouteService(Service):
 
     @call(
         "Routes/RepairRoute",
-        Free.SERVICE,
+        some_grant,
         audit=lambda request: AuditEvent(
             "repair route",
             f"route:{request.name}",
@@ -170,7 +170,7 @@ class RouteService(Service):
 
     @call(
         "Routes/DeleteRoute",
-        Free.SERVICE,
+        some_grant,
         audit=lambda request: AuditEvent("delete route", f"route:{request.name}"),
         leader=True,
     )
@@ -190,7 +190,7 @@ class RouteService(Service):
         await self._node.submit(log_pb2.Op(delete_route=op), left(), event)
         return pb.DeleteRouteResponse()
 
-    @call("Routes/GetRoute", Free.SERVICE, leader=True)
+    @call("Routes/GetRoute", some_grant, leader=True)
     async def get(self, request: pb.GetRouteRequest, timeout: float) -> pb.GetRouteResponse:
         """Describe a route. The ends of its sources include all that was acknowledged before the call.
 

@@ -14,7 +14,7 @@ from holdfast.headers import SCHEDULE
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.paging import visible_page
 from holdfast.rpc.access.policy import Need
-from holdfast.rpc.access.rules import Free, on_topic
+from holdfast.rpc.access.rules import Free, on_topic, some_grant
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.node import Node
@@ -129,7 +129,7 @@ class TimerService(Service):
         await self._node.submit(log_pb2.Op(set_schedule=op), timeout, event)
         return self._with_ticks(self._find(name))
 
-    @call("Schedules/GetSchedule", Free.SERVICE)
+    @call("Schedules/GetSchedule", some_grant)
     async def get_schedule(
         self, request: timers_pb2.GetScheduleRequest, timeout: float
     ) -> timers_pb2.ScheduleInfo:
@@ -159,7 +159,7 @@ class TimerService(Service):
 
     @call(
         "Schedules/DeleteSchedule",
-        Free.SERVICE,
+        some_grant,
         audit=lambda request: AuditEvent("delete schedule", f"schedule:{request.name}"),
     )
     async def delete_schedule(
@@ -173,7 +173,7 @@ class TimerService(Service):
 
     @call(
         "Schedules/PauseSchedule",
-        Free.SERVICE,
+        some_grant,
         audit=lambda request: AuditEvent(
             "pause schedule" if request.paused else "resume schedule", f"schedule:{request.name}"
         ),
@@ -192,7 +192,7 @@ class TimerService(Service):
 
     @call(
         "Schedules/RunSchedule",
-        Free.SERVICE,
+        some_grant,
         audit=lambda request: AuditEvent("run schedule", f"schedule:{request.name}"),
     )
     async def run_schedule(

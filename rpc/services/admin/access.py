@@ -178,13 +178,16 @@ class AccessService(Service):
             return ADMINISTER
         check_pattern(request.resource, field="resource")
         kind, colon, name = request.resource.rpartition(":")
-        if kind == "group" or (not colon and action != "publish" and not self._is_topic(name)):
+        if kind == "group" or (not colon and action != "publish" and self._means_group(name)):
             return Need(action, "group", name)
         return Need(action, "topic", name)
 
-    def _is_topic(self, name: str) -> bool:
+    def _means_group(self, name: str) -> bool:
+        """Tell whether a bare name means a group, but reveal no topic that the caller may not see."""
+        if not self._policy.may(Need(None, "topic", name)):
+            return self._policy.may(Need(None, "group", name))
         with self._store.read() as reader:
-            return topics.find(reader, name) is not None
+            return topics.find(reader, name) is None
 
     def _explain(self, identity: str, need: Need, by: Grant | None) -> str:
         if by is None:

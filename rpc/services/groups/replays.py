@@ -23,7 +23,7 @@ from holdfast.errors import OffsetOutOfRangeError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.paging import visible_page
 from holdfast.rpc.access.policy import Action, Need
-from holdfast.rpc.access.rules import Free
+from holdfast.rpc.access.rules import Free, some_grant
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
@@ -102,7 +102,7 @@ class NamedReplayService(Service):
         await self._node.submit(op, left(), event)
         return pb.StartReplayResponse(replay=self._describe(name), warnings=warnings)
 
-    @call("Replays/GetReplay", Free.SERVICE, leader=True)
+    @call("Replays/GetReplay", some_grant, leader=True)
     async def get(self, request: pb.GetReplayRequest, timeout: float) -> pb.GetReplayResponse:
         """Describe a replay.
 
@@ -130,7 +130,7 @@ class NamedReplayService(Service):
 
     @call(
         "Replays/PauseReplay",
-        Free.SERVICE,
+        some_grant,
         audit=lambda request: AuditEvent("pause replay", f"replay:{request.name}"),
         leader=True,
     )
@@ -147,7 +147,7 @@ class NamedReplayService(Service):
 
     @call(
         "Replays/ResumeReplay",
-        Free.SERVICE,
+        some_grant,
         audit=lambda request: AuditEvent("resume replay", f"replay:{request.name}", request),
         leader=True,
     )
@@ -165,7 +165,7 @@ class NamedReplayService(Service):
 
     @call(
         "Replays/CancelReplay",
-        Free.SERVICE,
+        some_grant,
         audit=lambda request: AuditEvent("cancel replay", f"replay:{request.name}"),
         leader=True,
     )

@@ -75,6 +75,9 @@ class GroupsService(Service):
         if not request.HasField("definition"):
             raise invalid("definition", "a group needs a definition: at least its topics or patterns")
         group_definition.check_filter(request.definition)
+        # The stored definition decides what is valid below, so an error would reveal that the group exists.
+        to_see = Need(None, "group", request.name)
+        await self._policy.may_only_repeat([to_see._replace(action="manage")], to_see)
         await self._bridge.barrier(timeout)
         with self._store.read() as reader:
             row = groups.read(reader, request.name)
@@ -84,7 +87,7 @@ class GroupsService(Service):
         )
         definition = group_definition.check(group_definition.keeping_filter(asked, has))
         needs = list(to_define(self._policy, request.name, definition))
-        if await self._policy.may_only_repeat(needs, Need(None, "group", request.name)):
+        if await self._policy.may_only_repeat(needs, to_see):
             if row is not None and definition == has and not stored(row).implicit:
                 with self._store.read() as reader:
                     return group_message(reader, request.name)

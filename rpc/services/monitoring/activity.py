@@ -15,7 +15,7 @@ from holdfast.common.missed import recent_loss_in_words
 from holdfast.common.outboxes import FORBIDDEN_TOPICS
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
-from holdfast.rpc.access.policy import Need
+from holdfast.rpc.access.policy import PUBLISH_SOMEWHERE, Need
 from holdfast.rpc.access.rules import Free, administer
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
@@ -34,7 +34,8 @@ MAX_ELECTIONS = 32
 
 
 def _to_report(request: pb.ReportOutboxRequest) -> list[Need]:
-    return [] if request.topic in ("", FORBIDDEN_TOPICS) else [Need("publish", "topic", request.topic)]
+    names_no_topic = request.topic in ("", FORBIDDEN_TOPICS)
+    return [PUBLISH_SOMEWHERE if names_no_topic else Need("publish", "topic", request.topic)]
 
 
 class ActivityService(Service):
@@ -127,9 +128,6 @@ class ActivityService(Service):
     @call("Monitoring/ReportOutbox", _to_report)
     async def report_outbox(self, request: pb.ReportOutboxRequest, timeout: float) -> pb.ReportOutboxResponse:
         """Note how many rows of a topic a relay has set aside, and the age of its oldest row."""
-        if not _to_report(request) and not self._policy.knows_caller:
-            # This kind of report needs no grant, so ignore it unless the caller is known.
-            return pb.ReportOutboxResponse()
         if request.topic:
             self.outboxes.add(
                 request.table, request.database, request.topic, request.rows, request.age_seconds
