@@ -17,6 +17,7 @@ BENCHMARKS = {
     "archive": ("archive", "a history of ten times the quota, and the speed of archiving and cold reads"),
     "arrow-scans": ("arrow_scans", "typed Arrow scans, and the memory of a Parquet export"),
     "backup": ("backup", "the memory of a backup, and its cost for publishers"),
+    "backup-growth": ("backup_growth", "the size and the work of an hourly backup over 90 days"),
     "calls": ("calls", "each everyday call alone, in a burst, and from threads"),
     "celery-tasks": ("celery_tasks", "Celery's tasks a second, beside Redis and RabbitMQ"),
     "compaction": ("compaction", "the duration, pauses and memory of a compaction, and its effects"),
