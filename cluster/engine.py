@@ -235,6 +235,11 @@ class Engine:
         """Stamp the next entry with the wall time, even if the log is ahead of it; from any thread."""
         self._requests.log_clock.rewind()
 
+    def keep_log_for_backup(self, index: int) -> None:
+        """Keep the log after the last entry of a backup, or 0 for a recent entry; from any thread."""
+        self.core.trimming.reported_backups.append(index)
+        self._transport.wake()
+
     def repair(
         self,
         damage: DamagedRowError,

@@ -60,9 +60,12 @@ _SWEPT = b"raft.swept"  # Unreferenced rows have been deleted up to this index.
 _VACUUMED = b"raft.vacuumed"  # The files hold no bytes of records removed up to this index.
 # The value is an applied index, and the time of the newest command up to that index.
 _STAMP_KEY = b"raft.stamp"
+_BACKUP = b"raft.backup"  # The value is the last index of the latest backup, and the wall time of its report.
 DAMAGE_KEY = b"raft.damage"  # The error for damage that no replica can repair.
 #: The keys in META that describe the log. They become invalid when the log is replaced.
-META_KEYS = frozenset((_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED, _STAMP_KEY, DAMAGE_KEY))
+META_KEYS = frozenset(
+    (_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED, _STAMP_KEY, _BACKUP, DAMAGE_KEY)
+)
 
 #: A fresh store's log ends at this index. The first stored entry gets the next one.
 FIRST_BASE_INDEX = 1
@@ -428,6 +431,17 @@ def read_stamp(r: Reader) -> Stamp:
 def set_stamp(w: Writer, stamp: Stamp) -> None:
     """Note the time of the newest applied command, because its entry may be trimmed."""
     w.put(Table.META, _STAMP_KEY, _STAMP.pack(stamp.index, stamp.time_us))
+
+
+def read_backup(r: Reader) -> Stamp | None:
+    """Return the last index of the latest backup, with the time of its report; None: there was no backup."""
+    value = r.get(Table.META, _BACKUP)
+    return None if value is None else Stamp(*_STAMP.unpack(value))
+
+
+def set_backup(w: Writer, backup: Stamp) -> None:
+    """Note the latest backup, so that a restart does not trim the entries that the next one needs."""
+    w.put(Table.META, _BACKUP, _STAMP.pack(backup.index, backup.time_us))
 
 
 def read_vacuumed(r: Reader) -> int:

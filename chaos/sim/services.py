@@ -91,6 +91,10 @@ class _Asked:
     def rewind_clock(self) -> None:
         self._engine.rewind_clock()
 
+    def keep_log_for_backup(self, index: int) -> None:
+        self._node.touched = True
+        self._engine.keep_log_for_backup(index)
+
     def status(self) -> EngineStatus:
         return self._engine.status()
 

@@ -128,6 +128,8 @@ class Applying(RaftParts):
 
         A broker that refuses records may have no such turns, so it trims while it has the space to write.
         """
+        if self.trimming.reported_backups:
+            self.trimming.take_reported_backup()
         if not self.store.dirty and (self.disk_room < 0 or not self.storage_low):
             return
         journal = self.journal

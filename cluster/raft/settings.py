@@ -71,12 +71,14 @@ class EngineSettings:
     apply_time: float = 0.02
 
     # -- log trimming: the log keeps this many applied entries or bytes, whichever is less.
-    # These limits serve followers that lag or were briefly away. For standbys, only the limit in bytes
-    # applies; see ``trimming.py``.
+    # These limits serve followers that lag or were briefly away. For standbys and backups, only the limit
+    # in bytes applies; see ``trimming.py``.
     keep_entries: int = 8_192
     keep_bytes: int = 256 * MIB
     keep_entries_for_laggards: int = 200_000
     keep_bytes_for_laggards: int = 2048 * MIB
+    #: The log after a backup is kept for at most this many seconds, which is enough for daily backups.
+    keep_for_backup: float = 2 * 86_400.0
     trim_rows_per_turn: int = 256
 
     # -- storage

@@ -4,16 +4,20 @@
 * The leader keeps more for followers that lag, and for those that get a snapshot.
 * Every broker keeps what the standbys lack, because any of them may lead when a standby returns, and a
   snapshot between sites is expensive. The leader names that index in its appends.
+* Every broker keeps what the latest backup lacks, because the next backup would otherwise copy all tables. A
+  cluster without backups keeps nothing for them.
 """
 
 from __future__ import annotations
 
 import logging
+from collections import deque
 
 from holdfast.cluster import events
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.snapshots import Snapshots
 from holdfast.cluster.raft.state import RaftState
+from holdfast.storage import journal as rows
 
 logger = logging.getLogger(__name__)
 
@@ -34,6 +38,10 @@ class Trimming:
         self._leader_index = core.journal.base_index
         #: The last ``standby_index`` of any leader, which may have been this broker.
         self._announced = self._leader_index
+        #: The index that another thread has reported, until the engine's thread takes it.
+        self.reported_backups: deque[int] = deque(maxlen=1)
+        with core.store.read() as reader:
+            self._backup = rows.read_backup(reader)
 
     def target(self) -> int:
         """Return the new base of the log, or the present base if there is too little to trim."""
@@ -49,14 +57,29 @@ class Trimming:
                 if follower.standby:
                     backlog = self._snapshots.backlog(follower)
                     extra = 0 if backlog is None else backlog.snapshot_bytes
-                    target = min(target, self._standby_limit(self._position(follower), extra))
+                    target = min(target, self._absence_limit(self._position(follower), extra))
                 elif follower.fed:
                     target = min(
                         target, self._laggard_limit(follower, applied), self._backlog_limit(follower)
                     )
         elif self._standbys():
-            target = min(target, self._standby_limit(self._announced))
+            target = min(target, self._absence_limit(self._announced))
+        if self._backup is not None and self._expects_backup(self._backup):
+            target = min(target, self._absence_limit(self._backup.index))
         return target if target - base >= self._step else base
+
+    def take_reported_backup(self) -> None:
+        """Keep the log from a newly reported backup on."""
+        core = self._core
+        journal = core.journal
+        # Older clients name no index. They report at once, so their backup ends within the usual tail.
+        index = self.reported_backups.pop() or journal.applied_index - core.settings.keep_entries
+        # If a long backup has missed entries already, keep the log anyway. The backup after the next can then
+        # continue, however long the next one takes.
+        self._backup = rows.Stamp(max(index, journal.base_index), core.clock.wall_us())
+        if core.disk_room >= 0:
+            rows.set_backup(core.store.writer(), self._backup)
+            journal.needs_commit = True
 
     def announce_standby_index(self) -> int:
         """Note and return the position of the slowest standby that needs no snapshot, or else 0."""
@@ -70,8 +93,14 @@ class Trimming:
         self._leader_index = self._announced = index
 
     def report_left_behind(self, old_base: int) -> None:
-        """Warn of each standby whose next entry this leader has just trimmed."""
+        """Warn if this broker has just trimmed the next entry of the backup or, as leader, of a standby."""
         core = self._core
+        if self._backup is not None and old_base <= self._backup.index < core.journal.base_index:
+            logger.warning(
+                "this broker no longer keeps the log since the last backup, because %s; the next backup "
+                "copies all tables, and cannot restore the moments in between",
+                "it takes too much space" if self._expects_backup(self._backup) else "that backup is too old",
+            )
         for standby in self._standbys():
             if core.leading and old_base <= self._position(standby) < core.journal.base_index:
                 if core.emit is not None:
@@ -82,6 +111,9 @@ class Trimming:
                     standby.node_id,
                     extra={"peer": standby.node_id},
                 )
+
+    def _expects_backup(self, last: rows.Stamp) -> bool:
+        return abs(self._core.clock.wall_us() - last.time_us) < self._core.settings.keep_for_backup * 1e6
 
     def _standbys(self) -> list[Follower]:
         return [follower for follower in self._core.followers.values() if follower.standby]
@@ -94,11 +126,11 @@ class Trimming:
             known = max(standby.reached_index, self._leader_index)
         return max(known, self._snapshots.sending_index(standby))
 
-    def _standby_limit(self, position: int, extra_bytes: int = 0) -> int:
-        """Return the highest index that may be trimmed for a standby at ``position``.
+    def _absence_limit(self, position: int, extra_bytes: int = 0) -> int:
+        """Return the highest index that may be trimmed for a standby or a backup at ``position``.
 
-        The kept log never takes more space than it leaves free. A log with a gap is useless to the standby,
-        so nothing is kept for a standby that needs more.
+        The kept log never takes more space than it leaves free. A log with a gap is useless to both, so
+        nothing is kept for one that needs more.
         """
         core = self._core
         journal = core.journal

@@ -82,6 +82,9 @@ class LocalEngine:
     def rewind_clock(self) -> None:
         pass  # Virtual time never goes back, so the log's clock is never ahead.
 
+    def keep_log_for_backup(self, index: int) -> None:
+        pass  # This log is never trimmed.
+
     def restart(self) -> None:
         """Begin a new term, which loses all state that is not in the log."""
         self._broker.restart()

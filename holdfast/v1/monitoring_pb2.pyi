@@ -41,8 +41,10 @@ class ReportOutboxResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class ReportBackupRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("index",)
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    def __init__(self, index: _Optional[int] = ...) -> None: ...
 
 class ReportBackupResponse(_message.Message):
     __slots__ = ()

@@ -62,6 +62,8 @@ class Engine(Protocol):
 
     def rewind_clock(self) -> None: ...
 
+    def keep_log_for_backup(self, index: int) -> None: ...
+
 
 class Node:
     """Holds everything that a service or a job may use. Make it on the event loop that serves the calls.

@@ -89,13 +89,16 @@ class Taking:
                 outcome = "was replaced" if number in catalog.objects else "stays; only older points need it"
                 logger.warning("the damaged file %s of the backup %s", name, outcome)
             point = await asyncio.to_thread(self._finish, catalog, point)
-        await asyncio.gather(*map(self._report_stored, self._connection.endpoints))
+        await asyncio.gather(
+            *(self._report_stored(endpoint, point) for endpoint in self._connection.endpoints)
+        )
         return point
 
-    async def _report_stored(self, endpoint: Endpoint) -> None:
+    async def _report_stored(self, endpoint: Endpoint, point: Point) -> None:
         """Tell a broker of the backup. One that is down or runs an older release does not fail the backup."""
+        request = monitoring_pb2.ReportBackupRequest(index=point.index)
         try:
-            await endpoint.unary(Monitoring.ReportBackup, monitoring_pb2.ReportBackupRequest(), _ASK_S)
+            await endpoint.unary(Monitoring.ReportBackup, request, _ASK_S)
         except (grpc.aio.AioRpcError, grpc.aio.UsageError) as error:
             logger.info("%s was not told of the backup: %r", endpoint.address, error)
 
@@ -106,8 +109,10 @@ class Taking:
         named = {segment.name for segment in catalog.log()}
         # If the catalog has only the recent restore points, skip older files: earlier points may own them.
         known = 0 if catalog.whole else catalog.points[0].index
-        # Before a base, a file without a point is one that a pruning is writing or deleting.
-        known = max([known, *(point.index for point in catalog.points if point.is_base)])
+        # Before a base, a file without a point is one that a pruning is writing or deleting. It is of use
+        # only if another file is lost.
+        if not catalog.missing():
+            known = max([known, *(point.index for point in catalog.points if point.is_base)])
         for name in sorted(catalog.names, key=first_of):
             if name.startswith("log/") and name not in named and first_of(name) > known:
                 segment = find_segment(self._target, name)

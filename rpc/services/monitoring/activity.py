@@ -138,8 +138,9 @@ class ActivityService(Service):
 
     @call("Monitoring/ReportBackup", administer)
     async def report_backup(self, request: pb.ReportBackupRequest, timeout: float) -> pb.ReportBackupResponse:
-        """Note the time of a backup. Only the client knows whether it could store what a broker has sent."""
+        """Note a backup. Only the client knows whether it could store what a broker has sent."""
         self.readings.note("backup_stopped", "cluster", self._clock.wall_us() / 1e6)
+        self._node.engine.keep_log_for_backup(request.index)
         return pb.ReportBackupResponse()
 
     @call("Monitoring/GetSummary", Free.SERVICE)

@@ -7,6 +7,7 @@ import shutil
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -194,7 +195,18 @@ async def test_a_time_is_restored_to_the_entry(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_a_log_that_does_not_reach_back_gives_a_point_of_its_own(tmp_path: Path) -> None:
+async def test_a_run_copies_no_tables_after_more_entries_than_brokers_keep_for_peers(tmp_path: Path) -> None:
+    async with running(tmp_path / "live", quota_bytes=64 * MIB) as (_, bus):
+        await bus.create_topic("t")
+        await bus.backup(tmp_path / "backup")
+        for _ in range(40):
+            await bus.publish("t", b"x")
+        assert not (await bus.backup(tmp_path / "backup")).tables
+
+
+@pytest.mark.slow
+async def test_a_log_that_does_not_reach_back_gives_a_point_of_its_own(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(Taking, "_report_stored", AsyncMock())
     backup = tmp_path / "backup"
     async with running(tmp_path / "live", quota_bytes=64 * MIB) as (broker, bus):
         await bus.create_topic("t")

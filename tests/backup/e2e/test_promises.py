@@ -213,6 +213,8 @@ def test_brokers_keep_as_many_log_entries_as_the_page_says():
     default, small = (engine_settings(make(**more)) for more in ({}, {"quota_bytes": 1 * GIB}))
     assert (default.keep_entries, default.keep_bytes) == (8_192, 256 * MIB)
     assert small.keep_entries == GIB // (8 * MIB)
+    assert (default.keep_for_backup, default.keep_bytes_for_laggards) == (2 * 86_400, 2 * GIB)
+    assert small.keep_bytes_for_laggards == GIB // 4
 
 
 async def test_a_deleted_topic_that_is_not_purged_yet_is_not_counted(tmp_path, monkeypatch):

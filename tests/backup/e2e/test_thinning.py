@@ -6,6 +6,8 @@ import asyncio
 import hashlib
 import itertools
 import tempfile
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -20,6 +22,7 @@ from holdfast.chaos.memory_target import MemoryTarget
 from holdfast.client.calls.backup_taking import Taking
 from holdfast.errors import StorageError, StorageFullError
 from holdfast.rpc.features.retention.job import Retention
+from holdfast.storage import journal
 
 from .kit import now, restored_state, running
 
@@ -233,6 +236,28 @@ async def test_a_backup_and_a_pruning_that_overlap_lose_no_kept_state(history, o
         assert checking.verify(view(target)).problems == ()
         assert b"expired" not in log_bytes(view(target))
     assert step > 5
+
+
+async def test_two_prunings_that_overlap_lose_no_entry(history, monkeypatch):
+    # The broker must not be the one that supplies the entries again.
+    monkeypatch.setattr(journal, "read_values", partial(values_after, max(history.kept), journal.read_values))
+    seen = set()
+    for step in itertools.count():
+        target = MemoryTarget(history.target.files)
+        ran = at_step(target, step, lambda target=target: pruning.prune(view(target), KEEP_US))
+        with suppress(StorageError):
+            pruning.prune(target, KEEP_US)
+        if not ran:
+            break
+        if (files := frozenset(target.files.items())) not in seen:
+            seen.add(files)
+            await take(history.bus, view(target), full=True)
+            check_whole(view(target), dict([min(history.kept.items())]))
+    assert len(seen) > 1
+
+
+def values_after(index, read_values, reader, first, *more):
+    return read_values(reader, max(first, index + 1), *more)
 
 
 async def test_a_later_erasure_still_applies_to_the_rewritten_entries(history, tmp_path):
