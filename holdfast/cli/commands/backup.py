@@ -98,7 +98,7 @@ def take(
 ) -> None:
     """Take a backup of a running cluster.
 
-    Later runs copy the new data, and now and then the tables. `holdfast backup DIR` is short for this command.
+    Later runs mostly copy only new data. `holdfast backup DIR` is short for this command.
     """
     import asyncio
 
