@@ -263,18 +263,17 @@ async def test_a_deleted_topic(shop):
     blocks = (
         it.replace(":7550", f":{client}").replace(":7551", f":{peer}") for it in BLOCKS["A deleted topic"]
     )
-    (restore, serve), copy, (withdraw,), move = (block.splitlines() for block in blocks)
+    (backup, restore, serve), copy, (withdraw,), move = (block.splitlines() for block in blocks)
     target = f"{shop.name}.routed"
     await shop.bus.create_topic(target)
     await shop.bus.set_route(shop.name, shop.topic, to=target, start="earliest")
+    await shop.run("holdfast backup backups")
+    await shop.publish(5)  # Only the recipe's own backup saves these records.
     await shop.bus.wait_for_route(shop.name)
-    await shop.run("holdfast backup backups")
-    await a_second_later()
     await shop.run(f"holdfast topic delete {shop.topic}")
-    await shop.run("holdfast backup backups")
 
-    before = datetime.fromisoformat(await shop.time_of(f"topic:{shop.topic}")) - timedelta(seconds=1)
-    await shop.follow(restore, BACKUPS="backups", TIME=before.isoformat())
+    time = re.search(r"--time (\S+)", await shop.run(f"holdfast changes topic:{shop.topic}"))[1]
+    await shop.follow(f"{backup}\n{restore}", BACKUPS="backups", TIME=time)
     command = [sys.executable, "-m", "holdfast.cli", *shlex.split(serve)[1:]]
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as broker:
         try:

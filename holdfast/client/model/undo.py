@@ -19,6 +19,7 @@ from holdfast.settings.protection import forbidden, unprotect_command
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.text.shell import command
+from holdfast.text.time_text import format_time
 from holdfast.v1.changes_pb2 import Change, ChangedState
 
 #: An undo has at most this many commands, because nobody would paste more.
@@ -82,7 +83,11 @@ def _check_kept(state: ChangedState) -> None:
 
 def _topic(change: Change, name: str, _: object) -> Undo:
     if not change.HasField("after"):
-        raise _NoUndoError("only a backup from before this time has the topic's records")
+        # A restore includes the entries of its time, so the deletion's own time would lack the topic.
+        raise _NoUndoError(
+            "only a backup has the topic's records; to restore the moment before the deletion, give "
+            f"`holdfast restore` the option --time {format_time(change.time_us - 1)}"
+        )
     new = to_topic_info(change.after.topic)
     if not change.HasField("before"):
         unprotect = (unprotect_command(name),) if new.protected else ()
