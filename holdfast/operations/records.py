@@ -37,7 +37,7 @@ async def read_one(
                 return record
     raise UnknownRecordError(
         f"there is no record {format_place(topic, partition, offset)}; "
-        "retention, compaction or an erase may have removed it"
+        "retention, compaction, an erase or a withdrawal may have removed it"
     )
 
 

@@ -70,6 +70,16 @@ def test_the_records_go_with_their_copies_and_the_file_has_only_the_records(shop
     assert os.listdir() == ["saved"]
 
 
+def test_where_names_a_withdrawal_among_the_causes_of_a_missing_record(shop):
+    shop.bus.create_group("done", GroupDefinition(topics="a"))
+    shop.bus.seek_group("done", "a", "latest")
+    bad = next(record for record in shop.test.records("a") if record.key == b"k1")
+    shop(f"{LINE} --yes")
+    record, _, group, *_ = shop(f"where a {bad.partition} {bad.offset}").out.splitlines()
+    assert "a withdrawal" in record
+    assert "a withdrawal" in group
+
+
 def test_json_has_the_counts(shop):
     preview = json.loads(shop(f"{LINE} --dry-run --json").out)
     assert (preview["records"], preview["by_topic"], preview["file"]) == (5, dict.fromkeys("abc", 5), None)
@@ -254,7 +264,7 @@ def test_the_result_names_the_groups_that_had_passed_records(shop):
     shop.test.settle()
     assert shop.bus.withdraw("a", **ALL, where="json.bad", dry_run=True).passed == {"done": 5, "parking": 5}
     _, result = shop(f"{LINE} --yes").err.split("this withdraws")
-    assert "group done has already passed up to 5" in result
+    assert "group done may have passed up to 5" in result
 
 
 @pytest.mark.parametrize(

@@ -145,7 +145,7 @@ async def _read_event(bus: holdfast.Client, found: holdfast.FoundRecord, timeout
 def _describe(event: Event) -> Iterator[Text]:
     found, record, errors = event
     appended = (
-        "removed by retention, compaction, an erase or a loss in the archive"
+        "removed by retention, compaction, an erase, a withdrawal or a loss in the archive"
         if found.appended_at is None
         else shown_time(found.appended_at)
     )

@@ -149,7 +149,7 @@ def _cautions(found: Withdrawal) -> Iterator[str]:
 
 def _groups(found: Withdrawal) -> Iterator[str]:
     for group, count in found.passed.items():
-        yield f"group {group} has already passed up to {count:,} of the records; what it did with them stays"
+        yield f"group {group} may have passed up to {count:,} of the records; what it did with them stays"
 
 
 def _afterwards(done: Withdrawal) -> Iterator[str]:

@@ -324,7 +324,9 @@ _CAVEAT_WORDS = {
     "before start": "it may have been skipped: it is older than the group's start",
     "for another group": "it was redriven for another group, so this group skips it",
     "nested letter": "it is a dead letter of a dead letter, which a group skips behind a pattern",
-    "record removed": "retention, compaction or an erase may have removed it before the group had it",
+    "record removed": (
+        "retention, compaction, an erase or a withdrawal may have removed it before the group had it"
+    ),
     "dead letters removed": "it may be dead: dead letters were removed, or went to another topic",
     "search timed out": "it may be dead: the search timed out, try `holdfast dead-letter list`",
 }
