@@ -80,7 +80,8 @@ async def test_a_hang_without_a_declared_time_is_stuck_while_other_calls_succeed
         await test.advance(80)
     (found,) = (await check_up(bus, limit=3)).findings
     assert (found.title[:22], found.command) == ("Key ada has been stuck", "holdfast group describe g")
-    assert (await bus.diagnose_group("g")).in_words() == "no record waits for a worker, but 1 record is stuck"
+    words = (await bus.diagnose_group("g")).in_words()
+    assert words == "no record waits for a worker, but 1 record is stuck; the oldest is t[0]@0"
 
 
 async def test_an_extension_declares_a_time(world):

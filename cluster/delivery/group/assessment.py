@@ -44,6 +44,10 @@ class Assessed(NamedTuple):
     holder: Holder | None = None
     held: float = 0.0
 
+    def since_us(self, now_us: int) -> int:
+        """Return when the record first failed or, without a failure, when its member began it."""
+        return self.retry.first_failed_us if self.retry else now_us - int(self.held * 1_000_000)
+
 
 class Assessment(NamedTuple):
     """Holds a partition's assessed records by offset, how many run, and the age of the oldest overdue one."""
@@ -174,15 +178,16 @@ def _readers(group: LiveGroup, topic: str) -> Iterator[Session]:
 
 def _is_held_back(group: LiveGroup, topic: str, now: float) -> bool:
     """Tell whether a topic's records wait on purpose: for a limit, or because their readers have paused."""
-    if group.sending.limits.is_used_up(now) and any(it.accepts_records for it in _readers(group, topic)):
-        return True
-    if group.state.partitions.limits.waiting and any(
-        it.accepts_records and it.holder.takes for it in _readers(group, topic)
-    ):
-        return True
-    # Count a pause only if the application chose it. That excludes handlers, which pause only after failures,
-    # and members that hold records, which may have paused just because they are full.
-    return any(_readers(group, topic)) and all(
-        it.paused and not (it.breaker_is_open or it.holder.share.is_handler or it.holder.in_flight)
-        for it in _readers(group, topic)
-    )
+    readers = list(_readers(group, topic))
+    if asking := [it for it in readers if it.accepts_records]:
+        has_room = any(it.holder.takes for it in asking)
+        return group.sending.limits.is_used_up(now) or (
+            has_room and bool(group.state.partitions.limits.waiting)
+        )
+    return bool(readers) and all(map(_has_chosen_to_pause, readers))
+
+
+def _has_chosen_to_pause(member: Session) -> bool:
+    """Tell whether an application has paused. Handlers pause only after failures, and others when full."""
+    holder = member.holder
+    return member.paused and not (member.breaker_is_open or holder.share.is_handler or holder.in_flight)

@@ -7,11 +7,11 @@ furthest behind, so that groups with thousands of partitions and tenants take it
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.group.assessment import Assessment, assess
+from holdfast.cluster.delivery.group.assessment import STUCK, Assessment, assess
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.log.batch_cache import read_tenants
@@ -39,6 +39,14 @@ _SHOWN = 64
 #: paused every member. Otherwise the diagnosis blames the single records.
 _FAILING_RECORDS = 3
 _RECENT_SECONDS = 30.0
+#: These bottlenecks say that the running calls are too few, which misleads if all those calls are stuck.
+_OF_CALLS = (
+    groups_pb2.BOTTLENECK_WORKERS,
+    groups_pb2.BOTTLENECK_PARTITIONS,
+    groups_pb2.BOTTLENECK_KEY,
+    groups_pb2.BOTTLENECK_TENANT_LIMIT,
+    groups_pb2.BOTTLENECK_RECORD,
+)
 
 
 class _Cause(NamedTuple):
@@ -81,10 +89,32 @@ def diagnose(
     found = _find_bottleneck(reader, name, group, lags, now)
     found.stuck = sum(each.stuck for each in assessed.values())
     found.overdue_seconds = max((each.overdue_seconds for each in assessed.values()), default=0.0)
+    if found.stuck and looked < MOST_ROWS:
+        _blame_stuck(found, assessed, now_us)
     at_place = assessed.get((found.place.topic, found.place.partition), Assessment({})).records
     if found.bottleneck == groups_pb2.BOTTLENECK_RECORD and found.place.offset in at_place:
         found.status = at_place[found.place.offset].status
     return found
+
+
+def _blame_stuck(
+    found: groups_pb2.Diagnosis, assessed: dict[tuple[str, int], Assessment], now_us: int
+) -> None:
+    """Name the oldest stuck record if no other record waits, or if only stuck records have begun."""
+    records = {
+        (*where, offset): it for where, each in assessed.items() for offset, it in each.records.items()
+    }
+    stuck = {place: it for place, it in records.items() if it.status == STUCK}
+    if any(it.holder for it in stuck.values()):
+        is_cause = found.bottleneck in _OF_CALLS and not any(each.running for each in assessed.values())
+    else:
+        is_cause = found.bottleneck == groups_pb2.BOTTLENECK_RECORD and len(stuck) == len(records)
+    if is_cause:
+        found.bottleneck, found.held_up = groups_pb2.BOTTLENECK_RECORD, found.waiting
+        found.ClearField("name")
+    if is_cause or found.bottleneck == groups_pb2.BOTTLENECK_NONE:
+        oldest = min(stuck, key=lambda place: (stuck[place].since_us(now_us), place))
+        found.place.topic, found.place.partition, found.place.offset = oldest
 
 
 def _find_bottleneck(
@@ -198,13 +228,13 @@ def _judge_shared(
     key = _largest_key(behind)
     stamp_us = group.state.context.stamp_us()
     if not _are_busy(found) or sum(_blocked(each, stamp_us) for each in behind) >= found.waiting:
-        limited = _largest_tenant(behind, set(group.state.partitions.limits.waiting))
+        limited = _largest_tenant(behind, group.state.partitions.limits.holds_back)
         causes = [limited, key, *map(_first_that_waits, behind)]
         largest = max((it for it in causes if it is not None), key=lambda it: it.records, default=None)
         _describe_cause(found, reader, group, largest, behind)
         return
     fair, by_key = group.state.definition.fair_by, group.state.definition.ordering == Ordering.KEY
-    most = _largest_tenant(behind, None) if fair else _common_key(reader, behind[0])
+    most = _largest_tenant(behind, lambda _: True) if fair else _common_key(reader, behind[0])
     serial = by_key and fair in ("", BY_KEY)
     if serial and most is not None and (key is None or most.records > key.records):
         key = most._replace(bottleneck=groups_pb2.BOTTLENECK_KEY)
@@ -238,17 +268,17 @@ def _blocked(partition: GroupPartition, stamp_us: int) -> int:
     return len(blocked)
 
 
-def _largest_tenant(behind: list[GroupPartition], among: set[int] | None) -> _Cause | None:
-    """Find the tenant with the most waiting records, among the given tenants or (None) all."""
+def _largest_tenant(behind: list[GroupPartition], counts: Callable[[int], bool]) -> _Cause | None:
+    """Find the tenant with the most waiting records, among those for whose number ``counts`` is true."""
     records: Counter[int] = Counter()
     places: dict[int, tuple[GroupPartition, FairFlow, int]] = {}
     for partition in behind:
         flow = partition.flow
         if isinstance(flow, FairFlow):
             for number, tenant in flow.tenants.known.items():
-                if tenant.fresh and (among is None or number in among):
-                    records[number] += len(tenant.fresh)
-                    places[number] = partition, flow, tenant.fresh.first
+                if (tenant.fresh or tenant.again) and counts(number):
+                    records[number] += len(tenant.fresh) + len(tenant.again)
+                    places[number] = partition, flow, tenant.fresh.first if tenant.fresh else tenant.again[0]
     if not records:
         return None
     number, count = records.most_common(1)[0]

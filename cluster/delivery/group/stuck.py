@@ -51,8 +51,7 @@ def find_stuck(
         listed: set[Holder | None] = set()
         for offset, it in assess(lags, lag, group, now, now_us).records.items():
             if it.retry or (it.held >= held and it.holder not in listed):
-                since_us = it.retry.first_failed_us if it.retry else now_us - int(it.held * 1_000_000)
-                found.append(Stuck(since_us, lag, (*lag.key, offset), it.retry, it.status))
+                found.append(Stuck(it.since_us(now_us), lag, (*lag.key, offset), it.retry, it.status))
                 listed.add(None if it.retry else it.holder)
         if (looked := looked + lag.looked) >= _MAX_ROWS:
             break

@@ -52,6 +52,10 @@ class TenantLimits:
         """Tell whether a tenant may have another record now."""
         return not self.limiter.is_on or self.limiter.room(tenant, self.claimant) > 0
 
+    def holds_back(self, tenant: int) -> bool:
+        """Tell whether a tenant is at a limit, even if no fetch has asked for its records since."""
+        return tenant in self._waits or not self.allows(tenant)
+
     def wait(self, tenant: int, queue: Waits) -> None:
         """Register a queue to be resumed when a tenant that is at its limit may go on."""
         self._waits.setdefault(tenant, {})[queue] = None

@@ -43,7 +43,8 @@ class GroupDiagnosis:
             * "key": most records wait behind earlier records of the key ``name``.
             * "tenant limit": tenants such as ``name`` have reached their limits.
             * "rate limit": records wait for the group's ``rate_limit``.
-            * "record": records wait behind the failed, parked or slow record at ``place``.
+            * "record": records wait behind the failed, parked or slow record at ``place``. If every record
+              that has begun is stuck, ``place`` is the oldest of them.
             * "resting": the members are paused, or a breaker is open.
             * "delivery": records are in transit. If this lasts, the brokers or the network are too slow.
             * "failing": most of the latest calls have failed.
@@ -194,7 +195,8 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
         case "none":
             verb = "is" if found.stuck == 1 else "are"
             stuck = f", but {counted(found.stuck, 'record')} {verb} stuck" if found.stuck else ""
-            return f"no record waits for a worker{stuck}"
+            oldest = f"; the oldest is {format_place(topic, partition, offset)}" if topic else ""
+            return f"no record waits for a worker{stuck}{oldest}"
         case "no members" if topic:
             return f"no worker reads topic {topic}, which has {held_up} for the group: start one that does"
         case "no members":
@@ -216,6 +218,12 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
         case "record" if found.status in ("running", "waiting"):
             why = "is running within its time" if found.status == "running" else "its handler has postponed"
             return f"{waiting} {wait} for {format_place(topic, partition, offset)}, which {why}"
+        case "record" if found.status == "stuck":
+            among = f" (one of {found.stuck:,} stuck records)" if found.stuck > 1 else ""
+            return (
+                f"{waiting} {wait}, and {format_place(topic, partition, offset)} is stuck{among}; "
+                "holdfast doctor names the error, or the worker whose call hangs"
+            )
         case "record":
             return (
                 f"{held_up} or more wait for {format_place(topic, partition, offset)}, which failed, "

@@ -174,6 +174,57 @@ def test_a_tenant_at_its_concurrency_limit_is_the_bottleneck():
     )
 
 
+def test_a_tenant_is_at_its_limit_before_a_fetch_has_asked_for_more():
+    world, (client,) = group(credits=2, concurrency=9, ordering=NONE, fair_by="key", tenant_concurrency=2)
+    world.publish("t", 0, *[b"big"] * 50)
+    world.run()
+    world.leader.credit(client.session, 7)
+    assert (cause(world), look(world).name) == ("TENANT_LIMIT", b"big")
+
+
+def test_released_records_wait_for_their_tenants_limit():
+    limits = {"ordering": NONE, "fair_by": "key", "tenant_concurrency": 3}
+    world, (client,) = group(credits=9, concurrency=9, **limits)
+    world.publish("t", 0, *[b"big"] * 3)
+    world.run()
+    world.leader.groups[GROUP].state.partitions.limits.limiter.concurrency = 1
+    client.nack(("t", 0, 2), bus_pb2.NACK_KIND_RELEASE)
+    world.advance(0.1)
+    assert (cause(world), look(world).name) == ("TENANT_LIMIT", b"big")
+
+
+def look_after(world: World, client: Client, seconds: int) -> Diagnosis:
+    for _ in range(seconds // 100):
+        client.beat()
+        world.advance(100)
+    live = world.leader.groups[GROUP]
+    return world.read(lambda r: diagnose(r, GROUP, live, world.now, world.stamp_us()))
+
+
+@pytest.mark.parametrize("ordering", [KEY, NONE, bus_pb2.ORDERING_PARTITION])
+def test_a_deadlock_is_blamed_on_its_oldest_record(ordering):
+    world, (client,) = group(2, credits=2, concurrency=2, ordering=ordering, ack_timeout_ms=200_000)
+    world.publish("t", 1, b"first")
+    look_after(world, client, 100)
+    world.publish("t", 0, *[b"%d" % n for n in range(9)])
+    one_runs = look_after(world, client, 300)
+    assert (one_runs.stuck, one_runs.bottleneck == Bottleneck.BOTTLENECK_RECORD) == (1, False)
+    found = look_after(world, client, 100)
+    assert (found.bottleneck, place(found)) == (Bottleneck.BOTTLENECK_RECORD, ("t", 1, 0))
+
+
+def test_a_record_that_keeps_failing_is_blamed_during_its_next_attempt():
+    retry = bus_pb2.RetryPolicy(initial_ms=1_000, max_ms=1_000)
+    world, (client,) = group(credits=99, ordering=bus_pb2.ORDERING_PARTITION, retry=retry)
+    world.publish("t", 0, *[b"%d" % n for n in range(9)])
+    world.run()
+    for _ in range(3):
+        client.nack(("t", 0, 0))
+        world.advance(2)
+    found = look_after(world, client, 0)
+    assert (found.busy, found.bottleneck, place(found)) == (1, Bottleneck.BOTTLENECK_RECORD, ("t", 0, 0))
+
+
 def test_the_tenant_with_most_records_is_named():
     world, _ = group(ordering=NONE, fair_by="key")
     world.publish("t", 0, *[b"big"] * 50, *[b"small"] * 3)
