@@ -163,6 +163,27 @@ groups:
           description: 'Renew it, or connections will fail. To see whose it is, run as an administrator: holdfast doctor'
           runbook_url: docs/operate/on-call.md#holdfastcertificateexpires
 
+      # The metrics of tokens name no identity, because anybody may read the brokers' metrics.
+      - alert: HoldfastTokenExpires
+        expr: >-
+          max by (namespace) (holdfast_tokens_expiring) > 0
+          or max by (namespace) (holdfast:held_alerts{alertname="HoldfastTokenExpires"})
+        labels: {severity: warning}
+        annotations:
+          summary: 'The last token of an identity expires soon'
+          description: 'Give its programs a new token. To see whose it is, run as an administrator: holdfast doctor'
+          runbook_url: docs/operate/on-call.md#holdfasttokenexpires
+
+      - alert: HoldfastTokenExpired
+        expr: >-
+          max by (namespace) (holdfast_tokens_expired_in_use) > 0
+          or max by (namespace) (holdfast:held_alerts{alertname="HoldfastTokenExpired"})
+        labels: {severity: warning}
+        annotations:
+          summary: 'Clients are refused because their token has expired'
+          description: 'Give them a new token. To see whose it is, run as an administrator: holdfast doctor'
+          runbook_url: docs/operate/on-call.md#holdfasttokenexpired
+
       - alert: HoldfastStorageFull
         expr: >-
           min by (namespace) (holdfast_storage_writable) == 0

@@ -68,6 +68,12 @@ RULES = {
         "security renew {}",
         min,
     ),
+    "token_expired": _Rule(
+        lambda _: True,
+        "Clients of {subject} are refused because their token has expired",
+        "Give its programs a new token, or stop them. This finding ends five minutes after the last refusal.",
+        "auth token create {}",
+    ),
     "backlog_full": _Rule(
         lambda share: share >= 1,
         "Publishes to {subject} are refused because a group is too far behind",

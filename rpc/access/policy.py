@@ -159,6 +159,10 @@ class Policy:
             return True
         return not self.refuses and self.refuse(need) is None
 
+    def shows_identity(self, identity: str) -> bool:
+        """Tell whether the caller may learn an identity's name: its own, or any as an administrator."""
+        return identity == CALLER.get().identity or self.may(ADMINISTER)
+
     def allows(self, identity: str, need: Need) -> bool:
         """Tell whether an identity has a permission."""
         if need in (SOME_GRANT, PUBLISH_SOMEWHERE):

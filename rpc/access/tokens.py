@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+from collections.abc import Callable
 
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.results import Progress
@@ -27,6 +28,7 @@ class TokenBook:
     Args:
         offline_s: the seconds without a leader after which tokens are refused, as they may be revoked.
         issuer: an issuer whose tokens are accepted beside those of the cluster, or None.
+        on_expired: hears the identity of each caller that is refused with a genuine, but expired, stored token.
     """
 
     def __init__(
@@ -36,7 +38,9 @@ class TokenBook:
         clock: Clock,
         offline_s: float,
         issuer: Issuer | None = None,
+        on_expired: Callable[[str], None] = lambda _: None,
     ) -> None:
+        self._on_expired = on_expired
         self._issuer = issuer
         self._store = store
         self._bridge = bridge
@@ -86,6 +90,7 @@ class TokenBook:
             if self._seen >= 0:
                 self._callers[key] = caller
         if self.has_expired(caller):
+            self._on_expired(caller.identity)
             raise UnauthenticatedError(
                 f"token {caller.token} has expired; ask an administrator for another one"
             )

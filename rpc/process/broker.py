@@ -32,6 +32,7 @@ from holdfast.rpc.access.identify import Identifier
 from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.openid import Issuer, check_issuer
 from holdfast.rpc.access.policy import ADMINISTER
+from holdfast.rpc.access.token_expiry import ExpiringTokens
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChannels
@@ -446,6 +447,7 @@ class Broker:
                     relays=services[ActivityService].outboxes.relays,
                     noted=services[ActivityService].readings.noted,
                     certificates=self._certificate_lifetimes,
+                    expiring_tokens=ExpiringTokens(store, self._clock).count,
                     archive_problem=lambda: (
                         node[Archive].problem or node[Archive].twins.problem or node[Archive].read_problem
                     ),
@@ -481,7 +483,7 @@ class Broker:
         yield "open_files", "", descriptors.in_use() / descriptors.limit()
         yield "issuer_fails", "", bool(self._issuer and self._issuer.failure)
         for identity, seconds in self._certified.in_use() if self._certified else ():
-            if identity == CALLER.get().identity or services.node.policy.may(ADMINISTER):
+            if services.node.policy.shows_identity(identity):
                 yield "client_certificate", identity, seconds
 
     def _certificate_lifetimes(self) -> Iterator[tuple[str, float]]:
@@ -510,7 +512,8 @@ class Broker:
         if self._certificates is not None or services.node.policy.required:
             auth = settings.auth
             self._issuer = issuer = Issuer(auth, self._clock) if auth.issuer else None
-            tokens = TokenBook(self.store, bridge, self._clock, auth.offline_ms / 1000, issuer)
+            expired = partial(services[ActivityService].readings.note, "token_expired")
+            tokens = TokenBook(self.store, bridge, self._clock, auth.offline_ms / 1000, issuer, expired)
             own = self._certificates
             self._certified = certified = None if own is None else CallerCertificates(own, self._clock)
             self._open_calls = OpenCalls(bridge, services.node.policy, tokens, certified)

@@ -161,6 +161,8 @@ class BrokerGauges:
     relays: Collection[tuple[str, str, float]] = ()
     backups: Collection[float] = ()
     certificates: Collection[tuple[str, float]] = ()
+    expiring_tokens: int = 0
+    expired_tokens: int = 0
 
 
 #: Holds the values of a series' labels, and the value of the series.
@@ -591,6 +593,18 @@ GAUGES = (
         "Time until this broker's certificate, or the earliest of its clients' certificates, expires",
         ("holder",),
         lambda g: [((holder,), seconds) for holder, seconds in g.certificates],
+    ),
+    _one(
+        "holdfast.tokens.expiring",
+        "{identity}",
+        "Identities whose last token is in the last tenth of its life, at most 14 days; 0 on followers",
+        lambda g: g.expiring_tokens,
+    ),
+    _one(
+        "holdfast.tokens.expired_in_use",
+        "{identity}",
+        "Identities that this broker has refused in the last five minutes because their token has expired",
+        lambda g: g.expired_tokens,
     ),
     _of_replays("done", "{record}", "Records that a named replay has settled", lambda r: r.done),
     _of_replays(

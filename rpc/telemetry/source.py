@@ -78,7 +78,9 @@ class GaugeSource:
         noted: Callable[[str], Collection[tuple[str, float, float]]] = lambda _: (),
         certificates: Callable[[], Iterable[tuple[str, float]]] = tuple,
         repairs: Callable[[], int] = int,
+        expiring_tokens: Callable[[], int] = int,
     ) -> None:
+        self._expiring_tokens = expiring_tokens
         self._repairs = repairs
         self._noted = noted
         self._certificates = certificates
@@ -131,6 +133,8 @@ class GaugeSource:
                     relays=self._relays(),
                     backups=[at for _, at, _ in self._noted("backup_stopped")],
                     certificates=tuple(self._certificates()),
+                    expiring_tokens=_count(self._expiring_tokens) if gauges.is_leader else 0,
+                    expired_tokens=len(self._noted("token_expired")),
                     clock_ahead_s=max(0, self._stamp_us() - _wall_us()) / 1_000_000,
                 )
                 self._read_at = now
@@ -196,6 +200,13 @@ def read_gauges(
         voters=len(now.configuration.voters) if now.configuration else 1,
         votes=not now.configuration or now.node_id in now.configuration.voters,
     )
+
+
+def _count(read: Callable[[], int]) -> int:
+    try:
+        return read()
+    except HoldfastError:
+        return 0  # The store is closing.
 
 
 def _limits(store: Store) -> tuple[tuple[str, float], ...]:

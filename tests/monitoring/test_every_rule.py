@@ -86,6 +86,8 @@ INCIDENTS = {
     "EraseStuck": Situation({"erase_waiting": during(1)}, minutes=3),
     "BackupStopped": Situation(n3={"backup_last_timestamp_seconds": lambda now: -1e5 * (now < CURE)}),
     "CertificateExpires": Situation({'certificate_remaining_seconds{holder="client"}': during(9, 1e7)}),
+    "TokenExpires": Situation({"tokens_expiring": during(1)}),
+    "TokenExpired": Situation({"tokens_expired_in_use": during(1)}),
     "StorageFull": Situation({"storage_writable": during(0, 1)}),
     "StorageNearlyFull": Situation(n3={"storage_used_bytes": during(95), "storage_quota_bytes": 100}),
     "PublishRefused": Situation(

@@ -23,7 +23,7 @@ _MINUTES = 5
 _FEW_DELIVERIES = 20
 _JUMP_S = 0.5
 #: An observation is kept for a day, unless this table gives another number of seconds.
-_KEPT_S = {"clock_jump": 900, "backup_stopped": 7 * _DAY_S}
+_KEPT_S = {"clock_jump": 900, "token_expired": 60 * _MINUTES, "backup_stopped": 7 * _DAY_S}
 _MAX_NOTES = 10_000
 
 
@@ -109,6 +109,9 @@ class Readings:
 
     def _of_notes(self) -> Iterator[Reading]:
         yield from (("clock_jump", subject, jump) for subject, jump, _ in self.noted("clock_jump"))
+        for identity, _, age in self.noted("token_expired"):
+            if self._node.policy.shows_identity(identity):
+                yield "token_expired", identity, age
         # These readings belong to no single topic or group, so they need a grant for all topics.
         if self._node.policy.may(Need("consume", "topic", "*")):
             yield from (("backup_stopped", subject, age) for subject, _, age in self.noted("backup_stopped"))

@@ -2,8 +2,12 @@
 
 from datetime import UTC, datetime, timedelta
 
+import pytest
+
+import holdfast
 from holdfast.certificates.directory import CertificateDirectory
 from holdfast.cli.commands.security import _DIRECTORY
+from holdfast.errors import UnauthenticatedError
 from holdfast.rpc.access.openid import Issuer
 
 from .scene import row
@@ -35,6 +39,46 @@ async def a_token(scene):
     await scene.bus.create_token("shop", expires=timedelta(days=3))
     finding = yield
     await scene.run(finding.advice.split("`")[1] + " --yes")
+
+
+@row("expiry", "TokenExpires", minutes=1)
+async def the_last_token_of_an_identity(scene):
+    await secure(scene)
+    await scene.bus.create_token("shop", expires=timedelta(hours=1))
+    scene.skip(3_300)
+    assert "token of shop" in (yield).title
+    scene.skip(300)
+
+
+async def connect_with(scene, **credentials):
+    """Connect to the port for tokens and anonymous callers."""
+    host, _, port = scene.endpoints[0].rpartition(":")
+    bus = holdfast.connect(f"{host}:{int(port) - 1}", ca=scene.security["ca"], **credentials)
+    return await scene.enter_async_context(bus)
+
+
+async def expired_identities(bus):
+    return [subject for _, name, subject, _ in (await bus.activity()).readings if name == "token_expired"]
+
+
+@row("token_expired", "TokenExpired", minutes=1)
+async def a_service_whose_token_has_expired(scene):
+    directory = await secure(scene)
+    await scene.bus.allow("other", "consume", "*")
+    await scene.bus.create_token("unused", expires=timedelta(minutes=1))
+    token = await scene.bus.create_token("shop", expires=timedelta(minutes=1))
+    shop = await connect_with(scene, token=token)
+    scene.skip(60)
+    with pytest.raises(UnauthenticatedError, match="another secret"):
+        await connect_with(scene, token=token[:-9] + "A" * 9)
+    assert await expired_identities(scene.bus) == []
+    with pytest.raises(UnauthenticatedError, match="expired"):
+        await shop.topics()
+    await shop.close()
+    assert await expired_identities(scene.bus) == ["shop"]
+    assert await expired_identities(await scene.connect(**files(directory.issue_client("other").folder))) == []
+    yield
+    scene.skip(300)
 
 
 @row("expiry", status=1)
