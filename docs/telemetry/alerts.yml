@@ -214,7 +214,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Publishes are refused: {{ $labels.reason }}'
-          description: 'The errors of the publishers say what to do. Check their quotas too, with: holdfast quota list'
+          description: 'The errors of the publishers say what to do. For their topics and identities, run: holdfast doctor'
           runbook_url: docs/operate/on-call.md#holdfastpublishrefused
 
       - alert: HoldfastPublishSlow

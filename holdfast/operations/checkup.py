@@ -30,6 +30,7 @@ from holdfast.operations.doubled_routes import needs_topics, of_doubled
 from holdfast.operations.findings import Expiry, Finding
 from holdfast.operations.outboxes import of_outboxes
 from holdfast.operations.readings import of_readings
+from holdfast.operations.refused_publishes import of_refused_publishes
 from holdfast.operations.sites import of_sites
 from holdfast.text.shell import command
 
@@ -115,6 +116,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
     found += [*islice(findings.of_replays(replays, now), limit), *of_readings(activity, limit)]
     found += [*of_outboxes(activity, limit), *findings.of_totals(activity)]
+    found += of_refused_publishes(activity)
     groups = await checks.listed(bus.groups(timeout=timeout)) if health.leader_id is not None else []
     found += islice(findings.of_dropped_topics(groups), limit)
     found += islice(findings.of_both_ends(routes, groups), limit)

@@ -80,13 +80,6 @@ RULES = {
         "Fix or add that group's workers, or raise the backlog limit.",
         "topic describe {}",
     ),
-    "refused_publishes": _Rule(
-        lambda count: count > 30,
-        "In five minutes, {value:,.0f} publishes were refused with {subject}",
-        "The publishers' errors say what to do. Check their quotas too.",
-        "quota list",
-        sum,
-    ),
     "timers_overdue": _Rule(
         lambda seconds: seconds > 60,
         "Delayed or scheduled records of {subject} are {time} late",

@@ -100,8 +100,8 @@ class Node:
         self.started = clock.monotonic()
         self.events = events
         self.logged_events = logged = logged_events or events
-        #: This counts a refused publish by its error's reason. It does nothing until monitoring replaces it.
-        self.count_refusal: Callable[[str], None] = lambda _: None
+        #: This counts a refused publish by its reason and topic. It does nothing until monitoring replaces it.
+        self.count_refusal: Callable[[str, str], None] = lambda *_: None
         self.limits = limits = settings.limits
         #: The limits of the copies that routes make.
         self.copy_limits = BatchLimits(

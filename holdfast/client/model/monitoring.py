@@ -64,6 +64,9 @@ class Activity:
     outboxes: tuple[tuple[str, str, str, int, float], ...] = ()
     #: Each entry has an outbox table, its database, and the seconds since a relay last read it.
     relays: tuple[tuple[str, str, float], ...] = ()
+    #: Each entry has a reason, a topic, an identity, and how many such publishes one broker has refused in
+    #: five minutes. A name that the caller may not see is empty.
+    refused_publishes: tuple[tuple[str, str, str, int], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,6 +189,9 @@ def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
         relays=tuple((*names, seconds) for names, seconds in sorted(relays.items())),
         readings=tuple(
             (each.node_id, it.name, it.subject, it.value) for each in answers for it in each.readings
+        ),
+        refused_publishes=tuple(
+            (it.reason, it.topic, it.identity, it.count) for each in answers for it in each.refused_publishes
         ),
         limits=tuple((it.name, it.used, it.maximum, it.remedy) for each in answers for it in each.limits),
     )

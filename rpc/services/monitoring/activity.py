@@ -7,7 +7,6 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterable
 from datetime import datetime
-from functools import partial
 
 from holdfast.cluster.results import Progress, Role
 from holdfast.cluster.state.totals import read_totals
@@ -23,6 +22,7 @@ from holdfast.rpc.services.groups.service import page_limit
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.services.monitoring.outbox_reports import OutboxReports
 from holdfast.rpc.services.monitoring.readings import Reading, Readings
+from holdfast.rpc.services.monitoring.refused_publishes import RefusedPublishes
 from holdfast.rpc.services.monitoring.scans import Scanner, scan_groups, scan_route_targets, scan_topics
 from holdfast.v1 import monitoring_pb2 as pb
 
@@ -48,6 +48,7 @@ class ActivityService(Service):
         self._route_scan = Scanner(node, scan_route_targets)
         self.outboxes = OutboxReports(node.clock)
         self.readings = Readings(node)
+        self._refused = RefusedPublishes(node)
         self._sources: tuple[Callable[[], Iterable[Reading]], ...] = ()
         self._commits = CommitTimes(node.clock)
         self._samples: deque[pb.ActivitySample] = deque(maxlen=MAX_SAMPLES)
@@ -63,8 +64,8 @@ class ActivityService(Service):
         Args:
             more: yields the readings of the broker's other parts.
         """
-        self._sources = self.readings.read, more
-        self._node.count_refusal = partial(self.readings.count, "refused_publishes")
+        self._sources = self.readings.read, self._refused.totals, more
+        self._node.count_refusal = self._refused.count
         self._certificate_expiry = certificate_expiry
         self._bridge.on_propose = self._commits.watch
         self._bridge.listen(self._note_leader)
@@ -104,6 +105,7 @@ class ActivityService(Service):
             limits = read_totals(reader) if self._bridge.progress.role is Role.LEADER else []
         return pb.GetActivityResponse(
             limits=limits,
+            refused_publishes=self._refused.sources(),
             readings=[
                 pb.Reading(name=name, subject=subject, value=value)
                 for read in self._sources

@@ -102,9 +102,7 @@ class Readings:
         for each in (each for minute, each in self._minutes.items() if minute >= first):
             counts.update(each)
         for (name, subject), count in counts.items():
-            if name == "refused_publishes":
-                yield name, subject, count
-            elif name == "failed" and self._node.policy.may(Need(None, "group", subject)):
+            if name == "failed" and self._node.policy.may(Need(None, "group", subject)):
                 yield "failed_attempts", subject, count / max(counts["delivered", subject], _FEW_DELIVERIES)
 
     def _of_notes(self) -> Iterator[Reading]:

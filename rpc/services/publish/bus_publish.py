@@ -26,6 +26,7 @@ from holdfast.errors import (
 )
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.bridge import unwrap
+from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.events import PublishHandled, TracedPublish
 from holdfast.rpc.node.status import abort, invalid, let_go, to_wire
 from holdfast.rpc.runtime.intake import Ticket
@@ -71,22 +72,32 @@ class PublishService(Service):
     @call("EventBus/Publish", Free.SERVICE, raw=True)
     async def publish(self, raw: bytes, context: Context) -> bytes:
         """Answer one serialised PublishRequest with one serialised PublishResponse."""
-        seen = None if self._emit is None else _Observed(len(raw), time.perf_counter())
+        seen = _Observed(len(raw), time.perf_counter())
+        emit = self._emit
         try:
             return await self._publish(raw, context, seen)
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
-            self._node.count_refusal(
-                reason := error.reason if isinstance(error, HoldfastError) else "INTERNAL"
-            )
-            if seen is not None:
-                seen.reason = reason
+            seen.reason = error.reason if isinstance(error, HoldfastError) else "INTERNAL"
+            if not self._count_refusal(seen.reason, seen.topic):
+                emit = None
             del raw  # `abort` explains why the request is freed first.
             await abort(context, error)
         finally:
-            if seen is not None and self._emit is not None:
-                self._emit(seen.handled(context))
+            if emit is not None:
+                emit(seen.handled(context))
 
-    async def _publish(self, raw: bytes, context: Context, seen: _Observed | None) -> bytes:
+    def _count_refusal(self, reason: str, topic: str) -> bool:
+        """Count a refusal for `doctor`, and tell whether it counts, also for the alert.
+
+        A caller with neither credentials nor a grant for the topic could be anybody, and must alert nobody.
+        """
+        policy = self._policy
+        counts = not policy.refuses or bool(CALLER.get().known_by) or policy.may_publish(topic)
+        if counts:
+            self._node.count_refusal(reason, topic)
+        return counts
+
+    async def _publish(self, raw: bytes, context: Context, seen: _Observed) -> bytes:
         size = len(raw)
         self._check_size(size)
         try:
@@ -101,8 +112,7 @@ class PublishService(Service):
                 timeout = self._default_timeout
             request = parse_publish(raw)
             message = request.message
-            if seen is not None:
-                seen.topic, seen.request = message.topic, message
+            seen.topic, seen.request = message.topic, message
             ticket = await self._intake.admit(
                 ((message.topic, size),), timeout, asked=message.priority, refuse=message.takes_refusals
             )
@@ -116,8 +126,7 @@ class PublishService(Service):
                 else:
                     done = await ticket.propose(prepared.op, (prepared.records,), timeout)
                     response = _response(done, prepared.spread)
-                    if seen is not None:
-                        seen.done, seen.response = done, response
+                    seen.done, seen.response = done, response
             finally:
                 ticket.release()
             if ticket.pause_ms:
@@ -138,7 +147,7 @@ class PublishService(Service):
         return topic is not None and priority_of(topic.priority, message.priority) is Priority.CRITICAL
 
     async def _publish_keyed(
-        self, keyed: KeyedPublish, ticket: Ticket, timeout: float, seen: _Observed | None
+        self, keyed: KeyedPublish, ticket: Ticket, timeout: float, seen: _Observed
     ) -> bus_pb2.PublishResponse:
         """Store the records with new idempotency keys, and report the stored positions of duplicates."""
         maximum = _MAX_KEYED + (_MAX_KEYED >> 3 if ticket.priority is Priority.CRITICAL else 0)
@@ -152,8 +161,7 @@ class PublishService(Service):
         if done is not None:
             keyed.stored(unwrap(done)[0].append.acks)
         response = keyed.response()
-        if seen is not None:
-            seen.done, seen.repeats, seen.response = done, keyed.repeats, response
+        seen.done, seen.repeats, seen.response = done, keyed.repeats, response
         return response
 
     @call("EventBus/PublishStream", Free.SERVICE, raw=True)
@@ -182,8 +190,8 @@ class PublishService(Service):
                     _fill(result, entry)
                     if _is_unknown_producer(result):
                         continue
-                    if result.HasField("error"):
-                        self._node.count_refusal(result.error.reason)
+                    if result.HasField("error") and not self._count_refusal(result.error.reason, entry.topic):
+                        continue
                     if self._emit is not None:
                         self._emit(_handled_entry(entry, result))
                 if self._wants_reservations(incoming, stream):
@@ -356,7 +364,7 @@ class PublishService(Service):
 
 @dataclass(slots=True)
 class _Observed:
-    """Collects the facts about one publish for telemetry."""
+    """Collects the facts about one publish for monitoring."""
 
     size: int
     started: float

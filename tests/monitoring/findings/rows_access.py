@@ -7,7 +7,7 @@ import pytest
 import holdfast
 from holdfast.certificates.directory import CertificateDirectory
 from holdfast.cli.commands.security import _DIRECTORY
-from holdfast.errors import UnauthenticatedError
+from holdfast.errors import HoldfastError, UnauthenticatedError
 from holdfast.rpc.access.openid import Issuer
 
 from .scene import row
@@ -89,6 +89,23 @@ async def the_callers_outdated_authority(scene):
     scene.bus = await scene.connect(ca=own)
     assert str(own) in (yield).title
     own.write_bytes(authority.cert)
+
+
+async def refuse(bus, topic, times=31):
+    for _ in range(times):
+        with pytest.raises(HoldfastError):
+            await bus.publish(topic, b"1")
+
+
+@row("refused_publishes", "PublishRefused", status=1)
+async def a_publisher_without_its_grant(scene):
+    directory = await secure(scene)
+    shop = await scene.connect(**files(directory.issue_client("shop").folder))
+    await refuse(shop, "orders")
+    scene.meanwhile = lambda: refuse(shop, "orders", 4)
+    assert (yield).title.endswith("with PERMISSION_DENIED: 31 to orders by shop")
+    await scene.bus.allow("shop", "publish", "orders")
+    scene.skip(360)
 
 
 @row("unseen")

@@ -321,7 +321,7 @@ async def a_publisher_with_a_misspelt_topic(scene):
 
     await publish(31)
     scene.meanwhile = publish
-    assert "UNKNOWN_TOPIC" in (yield).title
+    assert (yield).title.endswith("with UNKNOWN_TOPIC: 31 to misspelt")
     await bus.create_topic("misspelt")
     scene.skip(360)
 
