@@ -378,6 +378,18 @@ groups:
           description: '"holdfast group describe {{ $labels.group }}" names the dead-letter topic. List the dead letters with: holdfast dead-letter list DEAD_TOPIC'
           runbook_url: docs/operate/on-call.md#holdfastdeadletters
 
+      # This alert bounds every excuse of the alerts about lag, including an allowed delay.
+      - alert: HoldfastRetentionHalfUsed
+        expr: >-
+          max by (namespace, kind, reader, topic) (holdfast_retention_used) >= 0.5
+          or max by (namespace, kind, reader, topic) (holdfast:held_alerts{alertname="HoldfastRetentionHalfUsed"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The {{ $labels.kind }} {{ $labels.reader }} needs a record that has used {{ with $value }}{{ . | humanizePercentage }}{{ else }}half{{ end }} of the retention of {{ $labels.topic }}'
+          description: 'It is not catching up, and will lose records. Remove what they wait for, or increase the retention. Run: holdfast doctor'
+          runbook_url: docs/operate/on-call.md#holdfastretentionhalfused
+
       - alert: HoldfastRecordsLostToRetention
         # The counter appears with the first loss, above 0, and then shows no increase.
         expr: >-

@@ -112,6 +112,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         *archive[:limit],
     ]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
+        found += islice(findings.of_retention(failing), limit)
         found += findings.of_groups(behind, failing, stuck, on_time, now, limit)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
     found += [*islice(findings.of_replays(replays, now), limit), *of_readings(activity, limit)]
@@ -227,12 +228,12 @@ def _troubled(*summaries: Summary | HoldfastError) -> list[str]:
 
 
 def _on_time(diagnoses: dict[str, GroupDiagnosis]) -> frozenset[str]:
-    """Return the groups whose old records are all running, postponed, paused or rate-limited."""
+    """Return the groups whose old records are all running, postponed, paused or rate-limited, and safe."""
     return frozenset(
         name
         for name, it in diagnoses.items()
         if it.overdue_seconds is not None and it.overdue_seconds < findings.BEHIND_SECONDS
-        if not (it.stuck or it.failing_share)
+        if not (it.stuck or it.failing_share or it.retention_used)
     )
 
 

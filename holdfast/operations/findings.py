@@ -206,6 +206,20 @@ def of_suspects(found: GroupDiagnosis) -> Finding:
     return Finding("suspects", "warn", title, advice, ("groups", found.group), retries)
 
 
+def of_retention(summary: Summary) -> Iterator[Finding]:
+    """Yield the findings about groups, routes and named replays that may lose records to retention."""
+    for kind, name, topic, share in summary.retention_risks:
+        title = (
+            f"{kind.title()} {name} may lose records of {topic}: one has used {share:.0%} of the retention"
+        )
+        advice = f"The {kind} is not catching up. Remove what it waits for, or increase the retention."
+        page, look = {
+            "route": (("routing",), command("route describe", name)),
+            "replay": (("groups",), command("group replay list")),
+        }.get(kind, (("groups", name), command("group describe", name)))
+        yield Finding("retention_risk", "warn", title, advice, page, look)
+
+
 def of_groups(
     behind: Summary,
     failing: Summary,
@@ -252,7 +266,7 @@ def of_groups(
         yield Finding(
             "filter_fails", "warn", title, f"{failures}.", ("groups", name), command("group describe", name)
         )
-    explained = {*stuck, *on_time}
+    explained = {*stuck, *on_time, *(name for kind, name, *_ in failing.retention_risks if kind == "group")}
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in explained]
     # Groups without members come first, so that `limit` does not cut them off in favour of mere backlogs.
     for group in sorted(late, key=lambda it: bool(it.members))[:limit]:

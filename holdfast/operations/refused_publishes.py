@@ -28,9 +28,13 @@ def of_refused_publishes(activity: Activity) -> Iterator[Finding]:
         if total > _TOLERATED:
             largest = sources.get(reason, Counter()).most_common(_NAMED)
             named = ", ".join(_in_words(*names, count) for names, count in largest)
-            title = f"In five minutes, {total:,} publishes were refused with {reason}" + (named and f": {named}")
+            title = f"In five minutes, {total:,} publishes were refused with {reason}" + (
+                named and f": {named}"
+            )
             step = _next_step(reason, *(largest[0][0] if largest else ("", "")))
-            yield Finding("refused_publishes", "warn", title, "The publishers' errors say what to do.", command=step)
+            yield Finding(
+                "refused_publishes", "warn", title, "The publishers' errors say what to do.", command=step
+            )
 
 
 def _in_words(topic: str, identity: str, count: int) -> str:

@@ -518,7 +518,14 @@ class DiagnoseGroupRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class Diagnosis(_message.Message):
-    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status")
+    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status", "retention_used")
+    class RetentionUsedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: float
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
     BOTTLENECK_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
@@ -538,6 +545,7 @@ class Diagnosis(_message.Message):
     STUCK_FIELD_NUMBER: _ClassVar[int]
     OVERDUE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_USED_FIELD_NUMBER: _ClassVar[int]
     bottleneck: Bottleneck
     lag: int
     waiting: int
@@ -557,7 +565,8 @@ class Diagnosis(_message.Message):
     stuck: int
     overdue_seconds: float
     status: RecordStatus
-    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ...) -> None: ...
+    retention_used: _containers.ScalarMap[str, float]
+    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., retention_used: _Optional[_Mapping[str, float]] = ...) -> None: ...
 
 class DeadLetterFilter(_message.Message):
     __slots__ = ("group", "origin_topic", "error_contains", "key", "from_us", "to_us", "offsets", "partition")

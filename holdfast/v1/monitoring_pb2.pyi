@@ -57,7 +57,7 @@ class GetActivityRequest(_message.Message):
     def __init__(self, after_us: _Optional[int] = ...) -> None: ...
 
 class GetActivityResponse(_message.Message):
-    __slots__ = ("node_id", "samples", "elections", "certificate_expires_us", "outboxes", "limits", "readings")
+    __slots__ = ("node_id", "samples", "elections", "certificate_expires_us", "outboxes", "limits", "readings", "refused_publishes")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SAMPLES_FIELD_NUMBER: _ClassVar[int]
     ELECTIONS_FIELD_NUMBER: _ClassVar[int]
@@ -65,6 +65,7 @@ class GetActivityResponse(_message.Message):
     OUTBOXES_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     READINGS_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_PUBLISHES_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     samples: _containers.RepeatedCompositeFieldContainer[ActivitySample]
     elections: _containers.RepeatedCompositeFieldContainer[Election]
@@ -72,7 +73,20 @@ class GetActivityResponse(_message.Message):
     outboxes: _containers.RepeatedCompositeFieldContainer[OutboxReport]
     limits: _containers.RepeatedCompositeFieldContainer[LimitUse]
     readings: _containers.RepeatedCompositeFieldContainer[Reading]
-    def __init__(self, node_id: _Optional[str] = ..., samples: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., elections: _Optional[_Iterable[_Union[Election, _Mapping]]] = ..., certificate_expires_us: _Optional[int] = ..., outboxes: _Optional[_Iterable[_Union[OutboxReport, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[LimitUse, _Mapping]]] = ..., readings: _Optional[_Iterable[_Union[Reading, _Mapping]]] = ...) -> None: ...
+    refused_publishes: _containers.RepeatedCompositeFieldContainer[RefusedPublishes]
+    def __init__(self, node_id: _Optional[str] = ..., samples: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., elections: _Optional[_Iterable[_Union[Election, _Mapping]]] = ..., certificate_expires_us: _Optional[int] = ..., outboxes: _Optional[_Iterable[_Union[OutboxReport, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[LimitUse, _Mapping]]] = ..., readings: _Optional[_Iterable[_Union[Reading, _Mapping]]] = ..., refused_publishes: _Optional[_Iterable[_Union[RefusedPublishes, _Mapping]]] = ...) -> None: ...
+
+class RefusedPublishes(_message.Message):
+    __slots__ = ("reason", "topic", "identity", "count")
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    reason: str
+    topic: str
+    identity: str
+    count: int
+    def __init__(self, reason: _Optional[str] = ..., topic: _Optional[str] = ..., identity: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
 
 class Reading(_message.Message):
     __slots__ = ("name", "subject", "value", "database")
@@ -141,7 +155,7 @@ class GetSummaryRequest(_message.Message):
     def __init__(self, contains: _Optional[str] = ..., topic: _Optional[str] = ..., failures_only: bool = ..., skip: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class GetSummaryResponse(_message.Message):
-    __slots__ = ("as_of_us", "topics", "groups", "topic_count", "group_count", "route_rates", "failing_filters", "recent_losses", "near_pauses")
+    __slots__ = ("as_of_us", "topics", "groups", "topic_count", "group_count", "route_rates", "failing_filters", "recent_losses", "near_pauses", "retention_risks")
     class RouteRatesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -179,6 +193,7 @@ class GetSummaryResponse(_message.Message):
     FAILING_FILTERS_FIELD_NUMBER: _ClassVar[int]
     RECENT_LOSSES_FIELD_NUMBER: _ClassVar[int]
     NEAR_PAUSES_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_RISKS_FIELD_NUMBER: _ClassVar[int]
     as_of_us: int
     topics: _containers.RepeatedCompositeFieldContainer[TopicSummary]
     groups: _containers.RepeatedCompositeFieldContainer[GroupSummary]
@@ -188,7 +203,22 @@ class GetSummaryResponse(_message.Message):
     failing_filters: _containers.ScalarMap[str, str]
     recent_losses: _containers.ScalarMap[str, str]
     near_pauses: _containers.ScalarMap[str, str]
-    def __init__(self, as_of_us: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicSummary, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[GroupSummary, _Mapping]]] = ..., topic_count: _Optional[int] = ..., group_count: _Optional[int] = ..., route_rates: _Optional[_Mapping[str, float]] = ..., failing_filters: _Optional[_Mapping[str, str]] = ..., recent_losses: _Optional[_Mapping[str, str]] = ..., near_pauses: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    retention_risks: _containers.RepeatedCompositeFieldContainer[RetentionRisk]
+    def __init__(self, as_of_us: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicSummary, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[GroupSummary, _Mapping]]] = ..., topic_count: _Optional[int] = ..., group_count: _Optional[int] = ..., route_rates: _Optional[_Mapping[str, float]] = ..., failing_filters: _Optional[_Mapping[str, str]] = ..., recent_losses: _Optional[_Mapping[str, str]] = ..., near_pauses: _Optional[_Mapping[str, str]] = ..., retention_risks: _Optional[_Iterable[_Union[RetentionRisk, _Mapping]]] = ...) -> None: ...
+
+class RetentionRisk(_message.Message):
+    __slots__ = ("kind", "name", "owner", "topic", "share")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    name: str
+    owner: str
+    topic: str
+    share: float
+    def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., owner: _Optional[str] = ..., topic: _Optional[str] = ..., share: _Optional[float] = ...) -> None: ...
 
 class TopicSummary(_message.Message):
     __slots__ = ("name", "partitions", "records", "bytes", "appended_per_second", "dead_letters")

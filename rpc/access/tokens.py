@@ -28,7 +28,7 @@ class TokenBook:
     Args:
         offline_s: the seconds without a leader after which tokens are refused, as they may be revoked.
         issuer: an issuer whose tokens are accepted beside those of the cluster, or None.
-        on_expired: hears the identity of each caller that is refused with a genuine, but expired, stored token.
+        on_expired: hears the identity of each caller that shows an expired stored token with its secret.
     """
 
     def __init__(

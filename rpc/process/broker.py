@@ -31,7 +31,6 @@ from holdfast.rpc.access.guard import Guard
 from holdfast.rpc.access.identify import Identifier
 from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.openid import Issuer, check_issuer
-from holdfast.rpc.access.policy import ADMINISTER
 from holdfast.rpc.access.token_expiry import ExpiringTokens
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.features.archive.engine import Archive
@@ -39,7 +38,7 @@ from holdfast.rpc.forwarding.broker_channels import ChannelFactory, SecureChanne
 from holdfast.rpc.forwarding.linked_channels import LinkedChannels
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.bridge import EngineBridge
-from holdfast.rpc.node.caller import CALLER, Port, at_port
+from holdfast.rpc.node.caller import Port, at_port
 from holdfast.rpc.node.certificates import Certificates, broker_name
 from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.node.topology import Topology
@@ -443,6 +442,7 @@ class Broker:
                     subscriptions=lambda: services[SubscribeService].sessions,
                     status_waiting=lambda: len(node.leader_waits),
                     waiting_routes=lambda: node.waiting_routes,
+                    retention_risks=lambda: node.retention_risks,
                     outboxes=services[ActivityService].outboxes.recent,
                     relays=services[ActivityService].outboxes.relays,
                     noted=services[ActivityService].readings.noted,

@@ -41,6 +41,7 @@ from holdfast.rpc.settings import MIB, Settings
 from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.port import Store
 from holdfast.v1 import log_pb2
+from holdfast.v1.monitoring_pb2 import RetentionRisk
 
 logger = logging.getLogger(__name__)
 
@@ -100,7 +101,7 @@ class Node:
         self.started = clock.monotonic()
         self.events = events
         self.logged_events = logged = logged_events or events
-        #: This counts a refused publish by its reason and topic. It does nothing until monitoring replaces it.
+        #: This counts a refused publish by reason and topic. It does nothing until monitoring replaces it.
         self.count_refusal: Callable[[str, str], None] = lambda *_: None
         self.limits = limits = settings.limits
         #: The limits of the copies that routes make.
@@ -109,6 +110,8 @@ class Node:
         )
         #: This maps each waiting route to its reason. It is only ever replaced, so any thread may read it.
         self.waiting_routes: dict[str, str] = {}
+        #: The readers that may lose records to retention. It is only ever replaced, like ``waiting_routes``.
+        self.retention_risks: tuple[RetentionRisk, ...] = ()
         #: This counts the repairs of routes that this node holds. The routes' service replaces it.
         self.count_repairs: Callable[[], int] = int
         #: The reason for each erasure that waits, by its number.

@@ -163,6 +163,7 @@ class BrokerGauges:
     certificates: Collection[tuple[str, float]] = ()
     expiring_tokens: int = 0
     expired_tokens: int = 0
+    retention_risks: Collection[monitoring_pb2.RetentionRisk] = ()
 
 
 #: Holds the values of a series' labels, and the value of the series.
@@ -548,6 +549,14 @@ GAUGES = (
         "{partition}",
         "Partitions that holdfast_group_lag omits because there are too many",
         lambda g: g.groups.truncated,
+    ),
+    Gauge(
+        "holdfast.retention.used",
+        "{share}",
+        "Share of a topic's retention that the oldest unsettled record of a group, route or replay has used. "
+        "The series exists from 0.5 on, unless that reader is catching up",
+        ("kind", "reader", "topic"),
+        lambda g: [((each.kind, each.name, each.topic), each.share) for each in g.retention_risks],
     ),
     _route_count("routed", "Copies that a route has appended"),
     _route_count("errors", "Records that a route could not copy because of an error or their size"),

@@ -79,7 +79,9 @@ class GaugeSource:
         certificates: Callable[[], Iterable[tuple[str, float]]] = tuple,
         repairs: Callable[[], int] = int,
         expiring_tokens: Callable[[], int] = int,
+        retention_risks: Callable[[], Collection[monitoring_pb2.RetentionRisk]] = tuple,
     ) -> None:
+        self._retention_risks = retention_risks
         self._expiring_tokens = expiring_tokens
         self._repairs = repairs
         self._noted = noted
@@ -129,6 +131,7 @@ class GaugeSource:
                     routes=_routes(self._store) if gauges.is_leader else (),
                     named_replays=_named_replays(self._store) if gauges.is_leader else (),
                     waiting_routes=self._waiting_routes(),
+                    retention_risks=self._retention_risks() if gauges.is_leader else (),
                     outboxes=self._outboxes(),
                     relays=self._relays(),
                     backups=[at for _, at, _ in self._noted("backup_stopped")],

@@ -128,6 +128,7 @@ INCIDENTS = {
     ),
     "DeadLetters": Situation(counted={f"dead_letters_total{GROUP}": total(1)}, minutes=5),
     "DeadLetters, once": Situation(counted={f"dead_letters_total{GROUP}": once}, until=ELECTION + 120),
+    "RetentionHalfUsed": Situation({'retention_used{kind="group",reader="g",topic="t"}': during(0.6, None)}),
     "RecordsLostToRetention": Situation(
         counted={'retention_unhandled_total{group="g",topic="t"}': once}, minutes=5
     ),

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from holdfast.cluster.delivery.log.group_rows import start_of
+from holdfast.cluster.delivery.log.retention_use import RetentionUse, read_use
 from holdfast.cluster.group_definition import Definition, Ordering
 from holdfast.cluster.names import HIDDEN_PREFIX
 from holdfast.cluster.state.group_positions import reading_rules
@@ -110,6 +111,13 @@ class LagReader:
         if state is None:
             return lag.oldest_append_us
         return self._oldest_live(lag.flow, lag.key, state, lag.first, offsets)
+
+    def retention_use(self, lag: FlowLag) -> RetentionUse | None:
+        """Measure a partition's oldest unsettled record. Return None if none can expire."""
+        topic = self._topic(lag.key[0])
+        if topic is None or not (lag.records and (topic.retention_ms or topic.retention_bytes)):
+            return None
+        return read_use(self._reader, topic, lag.key[1], _first_open(self._reader, lag.flow, lag.first))
 
     def dead_letters(self, topic: TopicRow) -> Iterator[FlowLag]:
         """Yield the lag of each partition of a dead-letter topic: records neither redriven nor discarded."""

@@ -169,6 +169,27 @@ spec:
             description: 'Renew it, or connections will fail. To see whose it is, run as an administrator: holdfast doctor'
             runbook_url: docs/operate/on-call.md#holdfastcertificateexpires
 
+        # The metrics of tokens name no identity, because anybody may read the brokers' metrics.
+        - alert: HoldfastTokenExpires
+          expr: >-
+            max by (namespace) (holdfast_tokens_expiring) > 0
+            or max by (namespace) (holdfast:held_alerts{alertname="HoldfastTokenExpires"})
+          labels: {severity: warning}
+          annotations:
+            summary: 'The last token of an identity expires soon'
+            description: 'Give its programs a new token. To see whose it is, run as an administrator: holdfast doctor'
+            runbook_url: docs/operate/on-call.md#holdfasttokenexpires
+
+        - alert: HoldfastTokenExpired
+          expr: >-
+            max by (namespace) (holdfast_tokens_expired_in_use) > 0
+            or max by (namespace) (holdfast:held_alerts{alertname="HoldfastTokenExpired"})
+          labels: {severity: warning}
+          annotations:
+            summary: 'Clients are refused because their token has expired'
+            description: 'Give them a new token. To see whose it is, run as an administrator: holdfast doctor'
+            runbook_url: docs/operate/on-call.md#holdfasttokenexpired
+
         - alert: HoldfastStorageFull
           expr: >-
             min by (namespace) (holdfast_storage_writable) == 0
@@ -199,7 +220,7 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: 'Publishes are refused: {{ $labels.reason }}'
-            description: 'The errors of the publishers say what to do. Check their quotas too, with: holdfast quota list'
+            description: 'The errors of the publishers say what to do. For their topics and identities, run: holdfast doctor'
             runbook_url: docs/operate/on-call.md#holdfastpublishrefused
 
         - alert: HoldfastPublishSlow
@@ -362,6 +383,18 @@ spec:
             summary: 'Records of group {{ $labels.group }} became dead letters'
             description: '"holdfast group describe {{ $labels.group }}" names the dead-letter topic. List the dead letters with: holdfast dead-letter list DEAD_TOPIC'
             runbook_url: docs/operate/on-call.md#holdfastdeadletters
+
+        # This alert bounds every excuse of the alerts about lag, including an allowed delay.
+        - alert: HoldfastRetentionHalfUsed
+          expr: >-
+            max by (namespace, kind, reader, topic) (holdfast_retention_used) >= 0.5
+            or max by (namespace, kind, reader, topic) (holdfast:held_alerts{alertname="HoldfastRetentionHalfUsed"})
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: 'The {{ $labels.kind }} {{ $labels.reader }} needs a record that has used {{ with $value }}{{ . | humanizePercentage }}{{ else }}half{{ end }} of the retention of {{ $labels.topic }}'
+            description: 'It is not catching up, and will lose records. Remove what they wait for, or increase the retention. Run: holdfast doctor'
+            runbook_url: docs/operate/on-call.md#holdfastretentionhalfused
 
         - alert: HoldfastRecordsLostToRetention
           # The counter appears with the first loss, above 0, and then shows no increase.

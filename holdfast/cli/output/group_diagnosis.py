@@ -19,5 +19,6 @@ def as_dict(found: GroupDiagnosis) -> dict[str, Any]:
         "failing_share": found.failing_share,
         "error": found.error or None,
         **attributes(found, "paused_members open_breakers held_up suspects stuck overdue_seconds status"),
+        "retention_used": dict(found.retention_used),
         "place": found.place and {"topic": topic, "partition": partition, "offset": offset},
     }

@@ -85,6 +85,8 @@ def _describe(
     yield f"{group.name}: {_summary(group)}"
     if diagnosis is not None:
         yield diagnosis.in_words(group.definition)
+        if diagnosis.retention_used:
+            yield f"warning: {diagnosis.retention_in_words()}"
     if group.last_filter_error_at is not None:
         yield f"{plain(group.filter_errors_in_words)} ({shown_time(group.last_filter_error_at)})"
     if group.missed:

@@ -67,6 +67,8 @@ class GroupDiagnosis:
         overdue_seconds: the age of the oldest unsettled record that is not running, postponed, paused or
             rate-limited. Brokers before release 0.8 give None.
         status: for "record", the status of the record at ``place``, as in ``StuckRecord``.
+        retention_used: each topic in which an unsettled record has used half of the retention, by age or by
+            size, with the used share, the worst first. A group that is catching up has none.
     """
 
     group: str
@@ -89,6 +91,7 @@ class GroupDiagnosis:
     stuck: int = 0
     overdue_seconds: float | None = None
     status: RecordStatus | None = None
+    retention_used: tuple[tuple[str, float], ...] = ()
 
     @property
     def more_workers_help(self) -> bool:
@@ -117,6 +120,13 @@ class GroupDiagnosis:
             cause = f"more workers would not help: {cause}"
         # No time is estimated while suspects are checked, because the present pace is misleading.
         return cause + (_pauses(self) if self.open_breakers else "") + (suspects or _pace(self))
+
+    def retention_in_words(self) -> str:
+        """Warn of the topic in which retention comes closest to an unsettled record, or return ""."""
+        if not self.retention_used:
+            return ""
+        topic, share = self.retention_used[0]
+        return f"a record has used {share:.0%} of the retention of {topic}, and the group is not catching up"
 
     def suspects_in_words(self) -> str:
         """Say how many records are being checked after crashes."""
@@ -169,6 +179,7 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
         stuck=message.stuck,
         overdue_seconds=message.overdue_seconds if message.HasField("overdue_seconds") else None,
         status=RECORD_STATUSES.get(message.status),
+        retention_used=tuple(sorted(message.retention_used.items(), key=lambda it: (-it[1], it[0]))),
     )
 
 

@@ -123,6 +123,9 @@ class Summary:
         recent_losses: with ``failures_only``, the groups that have missed records in the last day. Each has
             the text of ``GroupInfo.missed_in_words``.
         near_pauses: with ``failures_only``, the groups in which a partition may soon pause, and why.
+        retention_risks: with ``failures_only``, the readers that need a record which has used half of its
+            topic's retention, and that are not catching up, the worst first. Each entry has "group", "route"
+            or "replay", the reader's name, the topic, and the used share.
     """
 
     as_of: datetime
@@ -134,6 +137,7 @@ class Summary:
     failing_filters: Mapping[str, str] = field(default_factory=dict)
     recent_losses: Mapping[str, str] = field(default_factory=dict)
     near_pauses: Mapping[str, str] = field(default_factory=dict)
+    retention_risks: tuple[tuple[str, str, str, float], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,6 +253,7 @@ def from_summary(answer: pb.GetSummaryResponse) -> Summary:
         dict(answer.failing_filters),
         dict(answer.recent_losses),
         dict(answer.near_pauses),
+        tuple((it.kind, it.name, it.topic, it.share) for it in answer.retention_risks),
     )
 
 

@@ -32,6 +32,9 @@ class GroupDiagnosisService(Service):
         group = live.groups.get(name)
         with self._store.read() as reader:
             found = diagnose(reader, name, group, live.now, self._bridge.stamp_us())
+        found.retention_used.update(
+            {it.topic: it.share for it in self._node.retention_risks if (it.kind, it.name) == ("group", name)}
+        )
         if group is not None and (found.HasField("name") or found.error):
             # Hide the name and the error from a caller that may not read these topics. The name is a record's
             # key or header, and the error may quote a record.

@@ -23,7 +23,14 @@ from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.services.monitoring.outbox_reports import OutboxReports
 from holdfast.rpc.services.monitoring.readings import Reading, Readings
 from holdfast.rpc.services.monitoring.refused_publishes import RefusedPublishes
-from holdfast.rpc.services.monitoring.scans import Scanner, scan_groups, scan_route_targets, scan_topics
+from holdfast.rpc.services.monitoring.retention_risks import RetentionWatch
+from holdfast.rpc.services.monitoring.scans import (
+    Scanner,
+    scan_groups,
+    scan_other_readers,
+    scan_route_targets,
+    scan_topics,
+)
 from holdfast.v1 import monitoring_pb2 as pb
 
 logger = logging.getLogger(__name__)
@@ -46,6 +53,8 @@ class ActivityService(Service):
         self._topic_scan = Scanner(node, scan_topics)
         self._group_scan = Scanner(node, scan_groups)
         self._route_scan = Scanner(node, scan_route_targets)
+        self._reader_scan = Scanner(node, scan_other_readers)
+        self._retention = RetentionWatch()
         self.outboxes = OutboxReports(node.clock)
         self.readings = Readings(node)
         self._refused = RefusedPublishes(node)
@@ -85,6 +94,7 @@ class ActivityService(Service):
             DamagedRowError: a row is damaged on this broker.
         """
         await self._refresh()
+        await self._look_at_retention()
         self.readings.look()
         sample = pb.ActivitySample(
             time_us=self._clock.wall_us(),
@@ -158,6 +168,9 @@ class ActivityService(Service):
         await self._policy.catch_up()
         await self._refresh()
         answer = pb.GetSummaryResponse(as_of_us=min(self._topic_scan.as_of_us, self._group_scan.as_of_us))
+        if request.failures_only:
+            await self._look_at_retention()
+            answer.retention_risks.extend(filter(self._shows_risk, self._node.retention_risks))
         self._add_topics(answer, request, page)
         self._add_groups(answer, request, page)
         for name, target in self._route_scan.scan.found.items():
@@ -240,6 +253,19 @@ class ActivityService(Service):
 
     def _shows_topic(self, name: str) -> bool:
         return self._policy.may(Need(None, "topic", name))
+
+    def _shows_risk(self, risk: pb.RetentionRisk) -> bool:
+        if risk.kind == "route":
+            return self._shows_topic(risk.owner) and self._shows_topic(risk.topic)
+        return self._policy.may(Need(None, "group", risk.owner))
+
+    async def _look_at_retention(self) -> None:
+        await self._reader_scan.refresh()
+        self._node.retention_risks = self._retention.look(
+            (reader, use, scanner.as_of_us)
+            for scanner in (self._group_scan, self._reader_scan)
+            for reader, use in scanner.scan.uses
+        )
 
     async def _refresh(self) -> None:
         await self._topic_scan.refresh()

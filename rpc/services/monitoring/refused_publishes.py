@@ -69,7 +69,7 @@ class RefusedPublishes:
         return sum((it for minute, it in self._minutes.items() if minute >= first), Counter())
 
     def _named(self, topic: str) -> str:
-        """Return a topic's name, unless it is invalid, or a secure cluster's anonymous caller has made it up."""
+        """Return a topic's name, unless it is invalid, or a stranger to a secure cluster has made it up."""
         if self._node.policy.refuses and not CALLER.get().known_by:
             return topic if self._node.topics.cached(topic) else ""
         with suppress(InvalidArgumentError):

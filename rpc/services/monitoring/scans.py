@@ -9,13 +9,16 @@ from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
+from holdfast.cluster.delivery.log.retention_use import RetentionUse, read_use
 from holdfast.cluster.names import is_hidden
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_positions import reading_rules
-from holdfast.cluster.state.group_view import stored
-from holdfast.cluster.state.route_view import progress_of, scan_routes
+from holdfast.cluster.state.group_view import definition_of, stored
+from holdfast.cluster.state.replay_view import scan_replays
+from holdfast.cluster.state.route_view import offsets_of, progress_of, scan_routes
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.monitoring.near_pause import near_pause
+from holdfast.rpc.services.monitoring.retention_risks import TopicReader
 from holdfast.storage import groups, members, partitions, topics
 from holdfast.storage.port import Reader, Store
 from holdfast.v1 import groups_pb2
@@ -61,6 +64,7 @@ class Scan(Generic[_T]):
         totals: the counter of each name, from which its rate follows.
         dead_letters: records that wait, by dead-letter topic; only a scan of groups fills it.
         filter_errors, missed, near_pauses: of the groups that have any; only a scan of groups fills them.
+        uses: the oldest record that each reader needs in each partition with a retention.
         rows: how many rows the scan has read.
     """
 
@@ -70,7 +74,14 @@ class Scan(Generic[_T]):
     filter_errors: dict[str, groups_pb2.FilterErrors] = field(default_factory=dict)
     missed: dict[str, groups_pb2.MissedRecords] = field(default_factory=dict)
     near_pauses: dict[str, str] = field(default_factory=dict)
+    uses: list[tuple[TopicReader, RetentionUse]] = field(default_factory=list)
     rows: int = 0
+
+    def add_use(self, reader: TopicReader, use: RetentionUse | None) -> None:
+        """Keep a record that can expire, and count the work of measuring it."""
+        if use is not None:
+            self.uses.append((reader, use))
+            self.rows += use.looked
 
 
 class Scanner(Generic[_T]):
@@ -156,6 +167,36 @@ def scan_route_targets(store: Store, scan: Scan[str]) -> Iterator[None]:
     yield
 
 
+def scan_other_readers(store: Store, scan: Scan[None]) -> Iterator[None]:
+    """Measure the oldest records that routes and named replays need."""
+    with store.read() as reader:
+        routes, replays = list(scan_routes(reader)), list(scan_replays(reader))
+        existing = list(topics.scan(reader)) if routes or replays else []
+    expiring = {it.id: it for it in existing if it.retention_ms or it.retention_bytes}
+    scan.rows += len(routes) + len(replays) + len(existing) // 4
+    for route in routes if expiring else ():
+        who = TopicReader("route", route.name, route.definition.target)
+        scan.rows += len(expiring) // _STEP
+        with store.read() as reader:
+            for source in route.sources(expiring.values()):
+                scan.rows += source.partitions
+                for number, offset in enumerate(offsets_of(reader, route.name, source)):
+                    scan.add_use(who, read_use(reader, source, number, offset))
+        yield
+    for replay in replays if expiring else ():
+        who = TopicReader("replay", replay.name, replay.group)
+        with store.read() as reader:
+            rules = definition_of(groups.read(reader, replay.hidden_group) or groups.GroupRow())
+            for window in replay.row.windows:
+                if rules and (topic := expiring.get(window.topic_id)) and rules.reads(topic.name):
+                    scan.rows += len(window.ends)
+                    for number, end in enumerate(window.ends):
+                        floor = groups.committed(reader, replay.hidden_group, topic.id, number) or 0
+                        use = read_use(reader, topic, number, floor) if floor < end else None
+                        scan.add_use(who, use if use and use.offset < end else None)
+        yield
+
+
 def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
     """Count each group's lag and the dead letters; a group's counter is the number of settled records."""
     with store.read() as reader:
@@ -179,6 +220,8 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
                     if any(it.records for it in flows) and (rules := reading_rules(row.definition)[0]):
                         texts = (near_pause(reader, name, rules, it) for it in flows if it.records)
                         scan.near_pauses.update((name, text) for text in texts if text)
+                    for flow in flows:
+                        scan.add_use(TopicReader("group", name, name), lags.retention_use(flow))
                     _count_group(scan, flows, name, seats[name], about.definition.dead_letter_topic)
         if len(names) < _STEP:
             break

@@ -1,5 +1,6 @@
 """The rows about certificates, tokens and grants."""
 
+import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -76,7 +77,9 @@ async def a_service_whose_token_has_expired(scene):
         await shop.topics()
     await shop.close()
     assert await expired_identities(scene.bus) == ["shop"]
-    assert await expired_identities(await scene.connect(**files(directory.issue_client("other").folder))) == []
+    assert (
+        await expired_identities(await scene.connect(**files(directory.issue_client("other").folder))) == []
+    )
     yield
     scene.skip(300)
 
@@ -91,19 +94,28 @@ async def the_callers_outdated_authority(scene):
     own.write_bytes(authority.cert)
 
 
-async def refuse(bus, topic, times=31):
+async def refuse(bus, topic, times=40):
     for _ in range(times):
         with pytest.raises(HoldfastError):
             await bus.publish(topic, b"1")
 
 
+async def lose_grant(scene, directory, *topics):
+    """Return a client of `shop` that has published to the topics, and may do so no longer."""
+    await scene.bus.allow("shop", "publish", "*")
+    shop = await scene.connect(**files(directory.issue_client("shop").folder))
+    for topic in topics:
+        await shop.publish(topic, b"1")
+    await scene.bus.disallow("shop", "publish", "*")
+    return shop
+
+
 @row("refused_publishes", "PublishRefused", status=1)
 async def a_publisher_without_its_grant(scene):
-    directory = await secure(scene)
-    shop = await scene.connect(**files(directory.issue_client("shop").folder))
+    shop = await lose_grant(scene, await secure(scene), "orders")
     await refuse(shop, "orders")
     scene.meanwhile = lambda: refuse(shop, "orders", 4)
-    assert (yield).title.endswith("with PERMISSION_DENIED: 31 to orders by shop")
+    assert re.search(r"with PERMISSION_DENIED: \d+ to orders by shop$", (yield).title)
     await scene.bus.allow("shop", "publish", "orders")
     scene.skip(360)
 

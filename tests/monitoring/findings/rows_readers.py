@@ -101,6 +101,18 @@ async def a_parked_record(scene):
     await handle(bus)
 
 
+@row("retention_risk", "RetentionHalfUsed", minutes=2)
+async def a_rate_limit_that_is_too_low(scene):
+    bus = await scene.begin()
+    await bus.change_topic("orders", retention_ms=600_000)
+    await scene.work(succeed, ordering="none", rate_limit="2/m")
+    await bus.publish_many("orders", [b"1"] * 100)
+    await scene.watch(5.5)
+    assert "Group billing may lose records of orders" in (yield).title
+    assert "of the retention of orders" in (await bus.diagnose_group("billing")).retention_in_words()
+    await bus.change_topic("orders", retention_ms=DAY * 1_000)
+
+
 @row("outage")
 async def a_handler_that_always_fails(scene):
     bus = await group(scene, 12, ordering="key", retry=Retry(initial=20, maximum=20))

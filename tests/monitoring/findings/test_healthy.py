@@ -87,6 +87,17 @@ async def a_rate_limit(scene):
     assert 50 < await lag(scene) < 100
 
 
+async def a_new_group_that_catches_up_from_the_oldest_record(scene):
+    bus = await scene.begin()
+    await bus.change_topic("orders", retention_ms=3_600_000)
+    for _ in range(55):
+        await bus.publish("orders", b"1")
+        scene.skip(60)
+    await scene.work(succeed, ordering="none", rate_limit="2/m")
+    await stay_healthy(scene, 6)
+    assert await lag(scene) > 35
+
+
 async def an_idle_night(scene):
     bus, outbox = await scene.begin(), SqliteOutbox()
 
@@ -165,6 +176,7 @@ SITUATIONS = [
     a_steady_flow_of_planned_retries,
     a_paused_group,
     a_rate_limit,
+    a_new_group_that_catches_up_from_the_oldest_record,
     an_idle_night,
     a_relay_that_is_upgraded_and_rolled_back,
     a_client_that_the_brokers_have_forgotten,

@@ -6,7 +6,7 @@ import pytest
 from holdfast.rpc.services.monitoring import refused_publishes
 from tests.support.brokers import Client
 
-from .rows_access import connect_with, files, refuse, secure
+from .rows_access import connect_with, files, lose_grant, refuse, secure
 from .scene import Scene
 
 pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has certificates of its own")]
@@ -46,7 +46,10 @@ async def test_names_follow_the_grants_and_are_bounded(tmp_path, monkeypatch):
         monkeypatch.setattr(refused_publishes, "MAX_SOURCES", 2)
         scene.skip(60 - scene.clock.monotonic() % 60)
         await scene.bus.allow("team", "consume", "orders")
-        shop, team = [await scene.connect(**files(directory.issue_client(it).folder)) for it in ("shop", "team")]
+        team = await scene.connect(**files(directory.issue_client("team").folder))
+        for topic in ("secret", "third"):
+            await scene.bus.create_topic(topic, partitions=1)
+        shop = await lose_grant(scene, directory, "orders", "secret", "third")
         for topic in ("orders", "secret", "third"):
             await refuse(shop, topic, 1)
         denied = "PERMISSION_DENIED"
