@@ -138,6 +138,10 @@ class Policy:
         """Tell whether the caller is authenticated, or anonymous callers are allowed anything."""
         return not self.refuses or bool(CALLER.get().known_by) or self.rules.knows(ANONYMOUS)
 
+    def knows_publisher(self, topic: str) -> bool:
+        """Tell whether the caller has credentials, or may publish without. Nobody else may raise an alert."""
+        return not self.refuses or bool(CALLER.get().known_by) or self.may_publish(topic)
+
     def may(self, need: Need) -> bool:
         """Tell whether the caller may do something, by what this node knows now."""
         # A need without an action asks whether the caller may see a resource in a list. ``auth.trial`` must

@@ -12,10 +12,11 @@ from contextlib import suppress
 from holdfast.cluster.names import check_name
 from holdfast.cluster.state.results import topic_message
 from holdfast.common.feature_levels import PARTIAL_UPDATES
-from holdfast.errors import FailedPreconditionError, OverloadedError, UnknownTopicError
+from holdfast.errors import FailedPreconditionError, OverloadedError, PermissionDeniedError, UnknownTopicError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_topic
+from holdfast.rpc.node.events import PublishHandled
 from holdfast.rpc.overload.backlog_view import describe_backlogs
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
@@ -68,16 +69,28 @@ class TopicsService(Service):
         result, _ = await self._node.submit(op, timeout, event)
         return result.topic
 
-    @call(
-        "Topics/GetTopic",
-        lambda request: [Need("publish" if request.to_publish else None, "topic", request.name)],
-    )
+    @call("Topics/GetTopic", Free.SERVICE)
     async def get_topic(self, request: topics_pb2.GetTopicRequest, timeout: float) -> topics_pb2.Topic:
         """Return the topic with its partitions' offsets; linearizable when a leader answers.
 
         Raises:
             UnknownTopicError: no such topic.
         """
+        try:
+            if self._policy.required:
+                await self._policy.demand(
+                    [Need("publish" if request.to_publish else None, "topic", request.name)]
+                )
+            return await self._read_topic(request, timeout)
+        except (PermissionDeniedError, UnknownTopicError) as error:
+            # A producer asks for the topic first, so its publish fails here, and is never sent.
+            if request.to_publish and self._policy.knows_publisher(request.name):
+                self._node.count_refusal(error.reason, request.name)
+                if self._node.events is not None:
+                    self._node.events(PublishHandled("", 0, 0, 0.0, error.reason, 0))
+            raise
+
+    async def _read_topic(self, request: topics_pb2.GetTopicRequest, timeout: float) -> topics_pb2.Topic:
         check_name(request.name, what="topic", field="name")
         await self._node.catch_up(timeout)
         with self._store.read() as reader:

@@ -26,7 +26,6 @@ from holdfast.errors import (
 )
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.bridge import unwrap
-from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.events import PublishHandled, TracedPublish
 from holdfast.rpc.node.status import abort, invalid, let_go, to_wire
 from holdfast.rpc.runtime.intake import Ticket
@@ -87,13 +86,8 @@ class PublishService(Service):
                 emit(seen.handled(context))
 
     def _count_refusal(self, reason: str, topic: str) -> bool:
-        """Count a refusal for `doctor`, and tell whether it counts, also for the alert.
-
-        A caller with neither credentials nor a grant for the topic could be anybody, and must alert nobody.
-        """
-        policy = self._policy
-        counts = not policy.refuses or bool(CALLER.get().known_by) or policy.may_publish(topic)
-        if counts:
+        """Count a refusal for `doctor`, and tell whether it counts, also for the alert."""
+        if counts := self._policy.knows_publisher(topic):
             self._node.count_refusal(reason, topic)
         return counts
 

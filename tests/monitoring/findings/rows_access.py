@@ -1,6 +1,5 @@
 """The rows about certificates, tokens and grants."""
 
-import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -94,7 +93,7 @@ async def the_callers_outdated_authority(scene):
     own.write_bytes(authority.cert)
 
 
-async def refuse(bus, topic, times=40):
+async def refuse(bus, topic, times=31):
     for _ in range(times):
         with pytest.raises(HoldfastError):
             await bus.publish(topic, b"1")
@@ -115,7 +114,7 @@ async def a_publisher_without_its_grant(scene):
     shop = await lose_grant(scene, await secure(scene), "orders")
     await refuse(shop, "orders")
     scene.meanwhile = lambda: refuse(shop, "orders", 4)
-    assert re.search(r"with PERMISSION_DENIED: \d+ to orders by shop$", (yield).title)
+    assert (yield).title.endswith("with PERMISSION_DENIED: 31 to orders by shop")
     await scene.bus.allow("shop", "publish", "orders")
     scene.skip(360)
 
