@@ -56,7 +56,7 @@ class RouteTrail:
         self._header = self._rule.header(place.topic.name, place.partition, place.offset)
         self.answer.stage = groups_pb2.ROUTE_STAGE_NOT_FOUND
         if record is None:
-            self.answer.detail = "retention, compaction or an erase has removed the record"
+            self.answer.detail = "retention, compaction, an erase or a withdrawal has removed the record"
             self._search(target, None)
         elif record.append_time_us <= route.row.defined_at_us:
             # The record is older than the route's definition. So an earlier version of the route may have

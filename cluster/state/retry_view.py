@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from holdfast.storage import groups, partitions, retries, topics
+from holdfast.storage import archive, groups, partitions, retries, topics
+from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow, State
 
@@ -52,11 +53,11 @@ def waiting(
 ) -> Page:
     """Return up to ``limit`` waiting records that follow ``after``.
 
-    Records below the committed offset, trimmed records and records of deleted topics are left out. A later
-    step deletes their rows.
+    Records below the committed offset, trimmed or removed records and records of deleted topics are left out.
+    A later step deletes their rows.
     """
     found: list[Waiting] = []
-    floors: dict[tuple[int, int], int] = {}
+    flows: dict[tuple[int, int], tuple[int, PartitionState | None]] = {}
     names: dict[int, str] = {}
     looked = 0
     begin = last = after
@@ -73,17 +74,30 @@ def waiting(
             looked += 1
             last = (topic_id, partition, offset)
             flow = (topic_id, partition)
-            if flow not in floors:
-                floors[flow] = _floor(reader, group, *flow)
-            each = Waiting(names[topic_id], last, row)
-            if offset >= floors[flow] and (each.parked or not parked_only):
+            if flow not in flows:
+                flows[flow] = _floor_and_state(reader, group, *flow)
+            each, (floor, state) = Waiting(names[topic_id], last, row), flows[flow]
+            if offset >= floor and (each.parked or not parked_only) and not is_removed(reader, last, state):
                 found.append(each)
         else:
             return Page(found, None)
 
 
-def _floor(reader: Reader, group: str, topic_id: int, partition: int) -> int:
-    """Return the offset below which all records are settled or trimmed."""
+def is_removed(reader: Reader, place: RecordPlace, state: PartitionState | None) -> bool:
+    """Tell whether compaction, an erase or a withdrawal has removed a failed record.
+
+    Its row stays until a member of the group fetches, but the record waits for nothing. An archived record
+    counts as present, because this must not start a download.
+    """
+    if state is None or place[2] >= state.rewrites.removed_below:
+        return False
+    return not partitions.has_record(archive.outline(reader), *place)
+
+
+def _floor_and_state(
+    reader: Reader, group: str, topic_id: int, partition: int
+) -> tuple[int, PartitionState | None]:
+    """Return the offset below which all records are settled or trimmed, and the partition's state."""
     state = partitions.read_state(reader, topic_id, partition)
     start = 0 if state is None else state.start_offset
-    return max(groups.committed(reader, group, topic_id, partition) or 0, start)
+    return max(groups.committed(reader, group, topic_id, partition) or 0, start), state

@@ -331,6 +331,19 @@ def test_a_record_that_is_rejected_after_its_withdrawal_makes_no_dead_letter(sho
     assert numbers(shop, "dead") == GOOD
 
 
+def test_a_withdrawn_parked_record_is_neither_listed_nor_stuck_while_no_worker_runs(shop):
+    shop.bus.create_group("g", GroupDefinition(topics="a", ordering="none"))
+    held = shop.bus.receive("g", 10)
+    shop.bus.settle([], nacks=[holdfast.Nack(each.token, kind="reject") for each in held])
+    good = sorted(
+        (it.partition, it.offset) for it in shop.test.records("a") if not json.loads(it.value)["bad"]
+    )
+    assert len(shop.bus.stuck_records("g")) == 10
+    shop(f"{LINE} --yes")
+    assert sorted((it.partition, it.offset) for it in shop.bus.stuck_records("g")) == good
+    assert sorted((it.partition, it.offset) for it in shop.bus.retries("g")) == good
+
+
 def test_too_many_records_are_refused_before_the_file(shop, monkeypatch):
     monkeypatch.setattr(withdrawals, "MAX_BLOCKS", 2)
     assert "shorter windows" in shop(f"{LINE} --yes", status=1).err

@@ -18,6 +18,7 @@ from holdfast.cluster.group_definition import Definition, Ordering
 from holdfast.cluster.names import HIDDEN_PREFIX
 from holdfast.cluster.state.group_positions import reading_rules
 from holdfast.cluster.state.group_view import unknown_group
+from holdfast.cluster.state.retry_view import is_removed
 from holdfast.storage import acks, archive, bits, flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
@@ -103,7 +104,7 @@ class LagReader:
 
     def retries(self, lag: FlowLag) -> Iterator[tuple[int, RetryRow]]:
         """Yield the offsets and rows of a partition's records that wait for another attempt or are parked."""
-        return retries.scan(self._reader, lag.flow, lag.first) if lag.retrying else iter(())
+        return self._retries(lag.flow, lag.key, lag.first) if lag.retrying else iter(())
 
     def oldest_except(self, lag: FlowLag, offsets: Collection[int]) -> int:
         """Return the append time of a partition's oldest unsettled record but for some; 0: there is none."""
@@ -177,8 +178,7 @@ class LagReader:
         retrying = 0
         parked: set[int] = set()
         if row.retrying:
-            # Rows below the floor are stale: they are deleted a few at a time.
-            for offset, retry in retries.scan(reader, flow, first):
+            for offset, retry in self._retries(flow, key, first):
                 retrying += 1
                 if retry.state in _PARKED:
                     parked.add(offset)
@@ -201,6 +201,12 @@ class LagReader:
             first,
             is_ordered,
         )
+
+    def _retries(self, flow: bytes, key: Key, first: int) -> Iterator[tuple[int, RetryRow]]:
+        state = partitions.read_state(self._reader, *key)
+        # Rows below the floor are stale: they are deleted a few at a time.
+        rows = retries.scan(self._reader, flow, first)
+        return (each for each in rows if not is_removed(self._reader, (*key, each[0]), state))
 
     def _oldest_live(
         self, flow: bytes, key: Key, state: PartitionState, first: int, skipped: Collection[int]
