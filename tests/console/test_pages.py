@@ -134,6 +134,17 @@ async def test_the_list_of_groups_does_not_wait_for_a_leader(shop, monkeypatch):
         assert "behind</" in await asyncio.wait_for(get(shop, "/groups"), 20)
 
 
+@pytest.mark.slow
+async def test_a_record_near_the_end_of_its_retention_is_shown_on_both_pages(shop):
+    await shop.bus.change_topic("orders", retention_ms=100_000)
+    await shop.bus.publish("orders", b"x")
+    await shop.test.advance(55)
+    assert "of the retention" not in await get(shop, "/") + await get(shop, "/groups/billing")
+    await shop.test.advance(5)
+    assert "Group billing may lose records of orders" in await get(shop, "/")
+    assert "a record has used 60% of the retention of orders" in await get(shop, "/groups/billing")
+
+
 def offsets(stream):
     rows = "".join(each["data"] for each in stream if each["event"] == "rows")
     return [int(each) for each in re.findall(r'href="/topics/orders/0/(\d+)"', rows)]

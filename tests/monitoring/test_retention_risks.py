@@ -118,3 +118,23 @@ async def test_a_route_is_at_risk_while_it_waits(world):
         await bus.publish("t", 2)
         await test.advance(110)
         assert await risks(test, bus) == ["Route r may lose records of t: one has used 60% of the retention"]
+
+
+@pytest.mark.slow
+async def test_progress_within_an_archived_chunk_counts_and_needs_no_fetch(world):
+    test, bus = world
+    await bus.set_archive("/archive")
+    await bus.change_topic("t", retention_ms="100m", archive_after_ms="10m")
+    for number in range(8):
+        await bus.publish("t", number)
+        await test.advance(60)
+    await test.advance("55m")
+    assert (await bus.archive_status()).topics[0].records == 8
+    await bus.create_group("g", GroupDefinition(topics=["t"]))
+    await bus.seek_group("g", "t", 1)
+    requests = test._broker.bucket.requests.total()
+    await bus.summary(failures_only=True)
+    assert test._broker.bucket.requests.total() == requests
+    assert len(await risks(test, bus, 60)) == 1
+    await bus.seek_group("g", "t", 5)
+    assert await risks(test, bus) == []

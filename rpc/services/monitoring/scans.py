@@ -81,7 +81,8 @@ class Scan(Generic[_T]):
         """Keep a record that can expire, and count the work of measuring it."""
         if use is not None:
             self.uses.append((reader, use))
-            self.rows += use.looked
+            # Eight look-ups in a partition's index take about as long as one row of a group.
+            self.rows += 1 + use.looked // 8
 
 
 class Scanner(Generic[_T]):
