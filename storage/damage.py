@@ -7,11 +7,13 @@ from collections.abc import Mapping
 from holdfast.errors import StorageError
 from holdfast.storage.port import Table
 
-#: The advice for operators when a replica's stored data can no longer be trusted.
+#: The advice for operators when a replica's stored data can no longer be trusted. Only a leader among
+#: the other brokers proves that they are a majority without this replica.
 START_OVER = (
-    "stop this broker, empty its data directory and start it again, with --join unless it has the setting "
-    "`members`: it catches up from the others; then check its disk. If no other broker has the data, keep "
-    "the directory and restore a backup"
+    "stop this broker. If `holdfast cluster status` then still shows a leader, empty its data directory and "
+    "start it again, with --join unless it has the setting `members`: it catches up from the others; then "
+    "check its disk. Without a leader, keep the directory and start all brokers. If no other broker has the "
+    "data, restore a backup"
 )
 
 #: Rows of these tables can be repaired from another replica; ``cluster/raft/repair.py`` says when.

@@ -30,6 +30,7 @@ class Follower:
         "confirmed_term",
         "connected",
         "connected_at",
+        "damage",
         "decisive_index",
         "disconnected_at",
         "has_replied",
@@ -101,6 +102,8 @@ class Follower:
         self.answered_round = 0
         #: The peer started with an empty store and does not vote yet.
         self.joining = False
+        #: The damage that the peer has reported in its last reply to this node as leader.
+        self.damage = peer_pb2.DAMAGE_UNSPECIFIED
         self.paused_until = 0.0
         self.inflight: deque[tuple[int, int]] = deque()
         self.reset()

@@ -28,6 +28,7 @@ class Following(RaftParts):
         self.snapshots.note_append(follower.node_id)
         append = frame.append
         self.leader_commit, self.leader_absent = append.commit_index, tuple(append.absent)
+        self.leader_spared = tuple(append.spared)
         self.trimming.hear_standby_index(append.standby_index)
         fault = messages.append_fault(append)
         if fault is None and self.cures.refuse_foreign_kinds and messages.has_foreign_kind(append):
@@ -99,6 +100,7 @@ class Following(RaftParts):
             storage_low=self.storage_low,
             uncounted=self.rejoin.uncounted,
             joining=self.rejoin.joining,
+            damage=self.damage,
             unread=self.settings.batch_interval > 0 and not self.host.has_readers(),
             unlinked=self.roster.unlinked(),
         )
@@ -122,7 +124,8 @@ class Following(RaftParts):
         term, current = frame.term, self._SyncObj__raftCurrentTerm
         if term < current:
             if self.cures.answer_stale_leader:
-                self.outbox.hold(follower.node_id, self.envelope.append_reply(current, success=False))
+                reply = self.envelope.append_reply(current, success=False, damage=self.damage)
+                self.outbox.hold(follower.node_id, reply)
             return False
         if not self.histories.may_follow(follower, now) or not self.versions.may_follow(follower, frame):
             return False
@@ -161,6 +164,7 @@ class Following(RaftParts):
             storage_low=self.storage_low,
             uncounted=self.rejoin.uncounted,
             joining=self.rejoin.joining,
+            damage=self.damage,
         )
         self.outbox.hold(node_id, reply)
 

@@ -38,6 +38,7 @@ class Leading(RaftParts):
         follower.replied(now)
         follower.storage_low = reply.storage_low
         follower.joining = reply.joining
+        follower.damage = reply.damage
         follower.applied_index = reply.applied_index
         if follower.unread and not reply.unread:
             # The follower now has a reading client, which may be waiting for entries that were held back.

@@ -51,6 +51,7 @@ class Envelope:
         apart: bool = False,
         standby_index: int = 0,
         absent: Sequence[str] = (),
+        spared: Sequence[str] = (),
     ) -> PeerFrame:
         """Build an append frame. With ``apart`` it omits the commands, which are sent separately."""
         frame = PeerFrame(term=term, boot_id=self.boot_id)
@@ -63,6 +64,8 @@ class Envelope:
             body.standby_index = standby_index
         if absent:
             body.absent.extend(absent)
+        if spared:
+            body.spared.extend(spared)
         add = body.entries.add
         for (kind, data), index, entry_term in entries:
             add(index=index, term=entry_term, command=b"" if apart else data, kind=kind)
@@ -84,6 +87,7 @@ class Envelope:
         unread: bool = False,
         applied_index: int = 0,
         unlinked: Sequence[str] = (),
+        damage: peer_pb2.Damage = peer_pb2.DAMAGE_UNSPECIFIED,
     ) -> PeerFrame:
         return PeerFrame(
             term=term,
@@ -101,6 +105,7 @@ class Envelope:
                 unread=unread,
                 applied_index=applied_index,
                 unlinked=unlinked,
+                damage=damage,
             ),
         )
 

@@ -14,7 +14,7 @@ scrub. Peers are asked in turn, the leader first. A row is accepted only if it m
 
 Other rows can change with every entry, so a replica at another log index cannot supply them. Nor can it
 mend a table's structure. A row with a damaged key looks absent, so the node's state may part from that of its
-peers without any error. Therefore the node exits as soon as the other voters are a majority without it. It
+peers without any error. Therefore the node exits as soon as it is spared (``membership/sparing.py``). It
 stores that verdict, because the scrub may need hours to find the row again after a restart. Applying stops
 at once if it needs such a row, and so does a leader with peers.
 
@@ -27,6 +27,7 @@ so that another node leads. If no running replica has the entry, the cluster wai
 from __future__ import annotations
 
 import logging
+import math
 import struct
 from collections import deque
 from dataclasses import dataclass, field
@@ -37,6 +38,7 @@ from holdfast.cluster import events
 from holdfast.cluster.erasure.stripping import stripped_at
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.membership.sparing import is_spared
 from holdfast.cluster.raft.messages import Command, PeerFrame
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.results import Completed
@@ -58,6 +60,13 @@ MAX_WANTED = 1024
 _MAX_ASKED = 4
 #: The maximum number of unprocessed damage reports from other threads.
 _MAX_REPORTS = 4096
+
+_STAYS = (
+    "this broker cannot repair its data, but keeps running. Keep its disk: without it, the other voters "
+    "would lack a majority or an intact copy. It may give wrong answers, so start every broker that is down, "
+    "and follow the advice of each broker that exits with damage. This broker exits as soon as the others "
+    "can do without it. If every voter logs this line, restore a backup"
+)
 
 _Key = tuple[Table, bytes]
 
@@ -110,9 +119,12 @@ class Repair:
         #: The first damage that cannot be repaired, and whether this process has stored it.
         self._fatal: DamagedRowError | None = None
         self._is_stored = False
+        #: If this node still runs with that damage at this time, it logs why.
+        self._explains_at = math.inf
         with core.store.read() as reader:
             if (stored := reader.get(Table.META, rows.DAMAGE_KEY)) is not None:
                 self.report(DamagedRowError(Table.META, b"", stored.decode()))
+                core.damage = peer_pb2.DAMAGE_KNOWN_AT_START
 
     # -- reports of damage -------------------------------------------------------
 
@@ -159,9 +171,10 @@ class Repair:
             return None
         self.counters.found += 1
         index = rows.index_of(damage.key) if repairable and damage.table is Table.JOURNAL else None
+        # A node with peers gives its advice later, when it knows whether they need its disk.
         logger.error(
             "damage found: %s. Replace the disk if that happens again",
-            damage,
+            str(damage).replace(f": {START_OVER}", "") if core.followers else damage,
             extra={"table": damage.table.value},
         )
         if core.emit is not None:
@@ -218,7 +231,7 @@ class Repair:
             else:
                 wanted.waiting.append((token, deadline))
         if self._fatal is not None and core.followers:
-            self._exit_unless_needed(self._fatal)
+            self._exit_unless_needed(self._fatal, now)
         if not self._wanted:
             return
         if core.leading and not self._led:
@@ -236,19 +249,21 @@ class Repair:
                 wanted.waiting = [item for item in wanted.waiting if item[1] > now]
                 self._end(late, StorageError("the damaged row was not repaired in time"))
 
-    def _exit_unless_needed(self, damage: DamagedRowError) -> None:
+    def _exit_unless_needed(self, damage: DamagedRowError, now: float) -> None:
         """Store the verdict on this node's data, and raise it unless the majority needs this node."""
         core = self._core
         if not self._is_stored:
             self._is_stored = True
             core.store.writer().put(Table.META, rows.DAMAGE_KEY, str(damage).encode())
             core.persist_store()
-            logger.error(
-                "this broker cannot repair its data, and exits as soon as the other voters are a majority "
-                "without it. Until then it may give wrong answers, so start every broker that is down"
-            )
-        if self._roster.can_spare_this_node():
+            core.damage = core.damage or peer_pb2.DAMAGE_FOUND
+            # Leave time for an election and the leader's choice, so that a node gives only one advice.
+            self._explains_at = now + 2 * core.settings.election_max
+        if is_spared(core, self._roster):
             raise damage
+        if now >= self._explains_at:
+            self._explains_at = math.inf
+            logger.error(_STAYS)
 
     def _ask(self, wanted: _Wanted, now: float) -> None:
         core = self._core
@@ -488,6 +503,7 @@ class Repair:
             self._done(wanted)
         self._hopeless.clear()
         self._fatal, self._is_stored = None, False
+        self._core.damage = peer_pb2.DAMAGE_UNSPECIFIED
 
 
 def _crc(index: int, term: int, command: Command) -> int:

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership.departures import Departures
 from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.membership.sparing import choose_spared
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.pacing import Pacer
 from holdfast.cluster.raft.repair import Repair
@@ -78,6 +79,7 @@ class Shipper:
         beat, self.beat = self.beat, False
         if beat:
             self._absent = [f.node_id for f in self._roster.voters if not f.connected or core.is_silent(f)]
+            core.leader_spared = choose_spared(core, self._roster)
         since = self._commit_since
         # With batching on, the pacer decides which followers may wait. All other followers get the commit
         # index at once.
@@ -219,6 +221,7 @@ class Shipper:
             round_number=core.round,
             standby_index=self._trimming.announce_standby_index(),
             absent=self._absent,
+            spared=core.leader_spared,
             entries=entries,
             apart=apart,
         )
@@ -237,6 +240,7 @@ class Shipper:
             round_number=core.round,
             standby_index=self._trimming.announce_standby_index(),
             absent=self._absent,
+            spared=core.leader_spared,
         )
         if pause_ms:
             frame.append.pause_ms = pause_ms

@@ -27,6 +27,7 @@ from holdfast.cluster.raft.voter_identity import OwnDirectory
 from holdfast.cluster.results import Role
 from holdfast.storage import leaderships
 from holdfast.storage.port import Store
+from holdfast.v1.peer_pb2 import DAMAGE_UNSPECIFIED, Damage
 
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
 ROLES = (Role.FOLLOWER, Role.CANDIDATE, Role.LEADER)
@@ -93,6 +94,10 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     leader_commit: int = 0
     #: The voters that a leader last reported as out of its reach.
     leader_absent: tuple[str, ...] = ()
+    #: The damaged voters that a leader, which may be this node, last allowed to exit.
+    leader_spared: tuple[str, ...] = ()
+    #: This says whether this node has damage that no replica can repair.
+    damage: Damage = DAMAGE_UNSPECIFIED
     #: The current round of heartbeats. Followers echo the number, which shows how recent a reply is.
     round: int = 1
     _leader_contact_at: float

@@ -131,3 +131,5 @@ PROTECTION = Feature(9, "protected topics need", "limits.protected", (False,))
 WORKER_OPTIONS = Feature(9, "remembering the options that workers have set needs", harmless=(True,))
 ROUTE_REPAIRS = Feature(9, "repairing a route needs")
 WITHDRAWALS = Feature(9, "withdrawing records needs")
+#: A leader that supports this level chooses the damaged brokers that exit, whatever the cluster's level is.
+DAMAGE_REPORTS = Feature(9, "reports of damage need")

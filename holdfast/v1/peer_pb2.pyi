@@ -1,11 +1,21 @@
 from holdfast.v1 import errors_pb2 as _errors_pb2
 from holdfast.v1 import log_pb2 as _log_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class Damage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    DAMAGE_UNSPECIFIED: _ClassVar[Damage]
+    DAMAGE_FOUND: _ClassVar[Damage]
+    DAMAGE_KNOWN_AT_START: _ClassVar[Damage]
+DAMAGE_UNSPECIFIED: Damage
+DAMAGE_FOUND: Damage
+DAMAGE_KNOWN_AT_START: Damage
 
 class PeerFrame(_message.Message):
     __slots__ = ("term", "boot_id", "hello", "append", "append_reply", "vote_request", "vote_reply", "snapshot_chunk", "snapshot_reply", "forward_request", "forward_reply", "read_index_request", "read_index_reply", "timeout_now", "forward_requests", "forward_replies", "join_query", "join_reply", "row_request", "row_reply", "leaderships")
@@ -118,7 +128,7 @@ class LogEntry(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., command: _Optional[bytes] = ..., kind: _Optional[int] = ...) -> None: ...
 
 class AppendEntries(_message.Message):
-    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index", "quorum_full", "absent")
+    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index", "quorum_full", "absent", "spared")
     PREV_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREV_TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -128,6 +138,7 @@ class AppendEntries(_message.Message):
     STANDBY_INDEX_FIELD_NUMBER: _ClassVar[int]
     QUORUM_FULL_FIELD_NUMBER: _ClassVar[int]
     ABSENT_FIELD_NUMBER: _ClassVar[int]
+    SPARED_FIELD_NUMBER: _ClassVar[int]
     prev_index: int
     prev_term: int
     commit_index: int
@@ -137,10 +148,11 @@ class AppendEntries(_message.Message):
     standby_index: int
     quorum_full: bool
     absent: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ..., absent: _Optional[_Iterable[str]] = ...) -> None: ...
+    spared: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ..., absent: _Optional[_Iterable[str]] = ..., spared: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppendReply(_message.Message):
-    __slots__ = ("success", "match_index", "last_index", "round", "rejected_prev", "no_room", "storage_low", "uncounted", "joining", "unread", "applied_index", "unlinked")
+    __slots__ = ("success", "match_index", "last_index", "round", "rejected_prev", "no_room", "storage_low", "uncounted", "joining", "unread", "applied_index", "unlinked", "damage")
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     MATCH_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -153,6 +165,7 @@ class AppendReply(_message.Message):
     UNREAD_FIELD_NUMBER: _ClassVar[int]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     UNLINKED_FIELD_NUMBER: _ClassVar[int]
+    DAMAGE_FIELD_NUMBER: _ClassVar[int]
     success: bool
     match_index: int
     last_index: int
@@ -165,7 +178,8 @@ class AppendReply(_message.Message):
     unread: bool
     applied_index: int
     unlinked: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: bool = ..., storage_low: bool = ..., uncounted: bool = ..., joining: bool = ..., unread: bool = ..., applied_index: _Optional[int] = ..., unlinked: _Optional[_Iterable[str]] = ...) -> None: ...
+    damage: Damage
+    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: bool = ..., storage_low: bool = ..., uncounted: bool = ..., joining: bool = ..., unread: bool = ..., applied_index: _Optional[int] = ..., unlinked: _Optional[_Iterable[str]] = ..., damage: _Optional[_Union[Damage, str]] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("pre_vote", "term", "last_index", "last_term", "transfer")

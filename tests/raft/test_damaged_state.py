@@ -14,8 +14,8 @@ from holdfast.storage.port import Table
 pytestmark = pytest.mark.slow
 
 
-def begin(nodes=3):
-    sim = SimCluster(nodes, seed=4, settings=EngineSettings(max_level=LATEST))
+def begin(nodes=3, max_level=LATEST, **settings):
+    sim = SimCluster(nodes, seed=4, settings=EngineSettings(max_level=max_level, **settings))
     sim.elect()
     sim.run_for(3.0)
     assert sim.publish(b"value").ok
@@ -23,7 +23,7 @@ def begin(nodes=3):
     return sim
 
 
-def find_damage(node, table=Table.MARKS):
+def find_damage(node, table=Table.MARKS, seconds=3.0):
     """Give a node a damaged row that no other node has and no entry needs, and let its scrub find it."""
     node.store.writer().put(table, b"\xff" * 16, b"value")
     node.engine.core.commit_store()
@@ -31,7 +31,34 @@ def find_damage(node, table=Table.MARKS):
     scrub = Scrub(node.store, node.engine.repair, rate=1)
     while not scrub.counters.passes:
         scrub.step(0.0)
-    node.cluster.run_for(3.0)
+    node.cluster.run_for(seconds)
+
+
+def supervise(sim, seconds):
+    """Restart each broker half a second after its exit, and return the ids of those that have exited."""
+    exited, end = set(), sim.world.now + seconds
+    while sim.world.now < end:
+        for node in sim.nodes.values():
+            if not node.up:
+                exited.add(node.node_id)
+                assert START_OVER in str(node.failure)
+                node.failure = None
+                sim.start(node.node_id)
+        sim.run_for(0.5)
+        assert len(sim.running) > len(sim.nodes) // 2
+    return exited
+
+
+def follow_advice(sim, node):
+    """Check that the others have a leader, empty a stopped broker's disk, and let it catch up."""
+    sim.elect()
+    sim.wipe(node.node_id)
+    node.failure = None
+    node.events.clear()
+    sim.start(node.node_id)
+    assert sim.run_until(
+        lambda: any(isinstance(it, events.SnapshotInstalled) for it in node.events), limit=30.0
+    )
 
 
 @pytest.mark.parametrize("table", [Table.MARKS, Table.INDEX])
@@ -133,3 +160,66 @@ def test_a_follower_exits_although_only_the_leader_reaches_the_third_voter():
     sim.run_for(2.0)
     find_damage(node)
     assert not node.up
+
+
+@pytest.mark.parametrize(
+    ("nodes", "damaged", "apart"),
+    [(3, (0, 1), 0.0), (3, (1, 2), 0.0), (3, (2, 1), 0.05), (3, (2, 0), 1.0), (5, (0, 1, 2, 3), 0.0)],
+)
+def test_the_same_damaged_brokers_stay_until_the_advice_has_cured_all(nodes, damaged, apart, caplog):
+    # The log is so short that an emptied broker needs a snapshot, which a damaged leader cannot send.
+    sim = begin(nodes, keep_entries=1, keep_entries_for_laggards=1)
+    brokers = [sim.leader(), *sim.followers()]
+    left = {brokers[at].node_id for at in damaged}
+    for at in damaged:
+        find_damage(brokers[at], seconds=apart)
+    exited = supervise(sim, 6.0)
+    assert len(exited) == nodes // 2
+    assert caplog.text.count("Keep its disk") == len(damaged) - len(exited)
+    assert "empty its data directory" not in caplog.text
+    while left:
+        assert sim.run_until(lambda: any(not sim.nodes[each].up for each in left), limit=30.0)
+        cured = min(each for each in left if not sim.nodes[each].up)
+        left.remove(cured)
+        follow_advice(sim, sim.nodes[cured])
+        sim.elect()
+        assert sim.publish(b"after " + cured.encode()).ok
+    assert not supervise(sim, 2.0)
+    sim.settle()
+    sim.check_nothing_lost()
+
+
+def test_damaged_brokers_that_all_restart_choose_one_for_good():
+    sim = begin()
+    for node in sim.followers():
+        find_damage(node, seconds=0.0)
+    sim.run_for(1.0)
+    for node_id in sim.nodes:
+        if sim.nodes[node_id].up:
+            sim.crash(node_id)
+    for node_id in sim.nodes:
+        sim.start(node_id)
+    assert len(supervise(sim, 6.0)) == 1
+    assert sim.publish(b"later").ok
+
+
+def test_no_broker_gives_up_its_disk_if_all_are_damaged(caplog):
+    sim = begin()
+    for node in sim.nodes.values():
+        find_damage(node, seconds=0.0)
+    supervise(sim, 1.0)
+    assert not supervise(sim, 4.0)
+    assert caplog.text.count("If every voter logs this line, restore a backup") == 3
+    assert sim.publish(b"later").ok
+
+
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_a_follower_of_an_older_leader_decides_for_itself(is_needed, monkeypatch):
+    monkeypatch.setattr("holdfast.cluster.raft.shipping.choose_spared", lambda *_: ())
+    sim = begin(max_level=8)
+    node, other = sim.followers()
+    if is_needed:
+        sim.crash(other.node_id)
+        sim.run_for(1.0)
+    find_damage(node)
+    assert node.up == is_needed

@@ -174,21 +174,6 @@ class Roster:
         """List the voters to which this node has no link."""
         return [voter.node_id for voter in self.voters if not voter.connected]
 
-    def can_spare_this_node(self) -> bool:
-        """Tell whether this node has no vote, or the other voters that work are a majority without it."""
-        core = self._core
-        if core.leading:
-            linked = (each for each in self.voters if len(self.voters) - len(each.unlinked) >= self.majority)
-            up = [each for each in linked if core.is_up(each) and not each.joining]
-        else:
-            # If the leader reports which voters it reaches, rely on that report and not on this node's own
-            # links. A voter can be working and still refuse a link to this node.
-            is_reported = core.leader_commit > 0 and self.configuration.level >= LINK_REPORTS.level
-            linked = (each for each in self.voters if each.connected or is_reported)
-            up = [each for each in linked if each.node_id not in core.leader_absent]
-        working = sum(not each.forgot for each in up)
-        return not self.votes or (core.leader_id is not None and working >= self.majority)
-
     def missing_links(self) -> tuple[str, ...]:
         """Return the voters that the leader reaches and this follower does not; from any thread."""
         core = self._core

@@ -1,0 +1,57 @@
+"""Decides which voters with irreparable damage may exit, so that those that stay are a majority.
+
+Each damaged voter reports its damage to the leader, and exits only when the leader names it. If the voters
+decided for themselves, two of them could each count on the other. Raft sees such an exit as a crash, so a
+wrong choice here costs availability, but never safety.
+
+The leader considers the damaged voters in a fixed order, so that a supervisor's restarts do not change the
+choice. First come those that it has already named, because they may be exiting now. Next come those that knew
+of their damage when they started, because they have probably exited before and advised emptying their disks.
+The ids decide the rest. While no working voter is intact, the leader names nobody, because an emptied broker
+might find no complete copy.
+"""
+
+from __future__ import annotations
+
+from holdfast.cluster.raft.membership.roster import Roster
+from holdfast.cluster.raft.state import RaftState
+from holdfast.common.feature_levels import DAMAGE_REPORTS, LINK_REPORTS
+from holdfast.v1.peer_pb2 import DAMAGE_KNOWN_AT_START
+
+
+def choose_spared(core: RaftState, roster: Roster) -> tuple[str, ...]:
+    """Return the damaged voters that a leader lets exit, perhaps including the leader itself."""
+    if not core.damage and not any(each.damage for each in roster.voters):
+        return ()
+    peers = [each for each in roster.voters if core.is_up(each) and not each.joining and not each.forgot]
+    working = {each.node_id: each.damage for each in peers}
+    if roster.votes:
+        working[core.node_id] = core.damage
+    damaged = [node_id for node_id, damage in working.items() if damage]
+    if len(damaged) == len(working):
+        return ()
+    damaged.sort(key=lambda it: (it not in core.leader_spared, working[it] != DAMAGE_KNOWN_AT_START, it))
+    # Without this leader, only voters that have links to a majority can elect another one.
+    linked = {each.node_id for each in peers if len(roster.voters) - len(each.unlinked) >= roster.majority}
+    spared: list[str] = []
+    for node_id in damaged:
+        leaving = {*spared, node_id}
+        staying = (linked if core.node_id in leaving else working.keys()) - leaving
+        if len(staying) >= roster.majority:
+            spared.append(node_id)
+    return tuple(spared)
+
+
+def is_spared(core: RaftState, roster: Roster) -> bool:
+    """Tell whether this damaged node may exit."""
+    if not roster.votes or core.node_id in core.leader_spared:
+        return True
+    leader = core.followers.get(core.leader_id or "")
+    if leader is None or leader.hello.max_level >= DAMAGE_REPORTS.level:
+        return False
+    # A leader of an older release names nobody, so count the voters that work. If that leader reports which
+    # voters it reaches, rely on its report, because a voter can work and still refuse a link to this node.
+    is_reported = core.leader_commit > 0 and roster.configuration.level >= LINK_REPORTS.level
+    linked = (each for each in roster.voters if each.connected or is_reported)
+    working = sum(each.node_id not in core.leader_absent and not each.forgot for each in linked)
+    return working >= roster.majority
