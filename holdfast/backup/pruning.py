@@ -173,6 +173,12 @@ class _Pruning:
     def _commit(self, log: set[Segment], unneeded: set[str], *, is_thinned: bool = False) -> None:
         """Give the base these log files, and delete the unneeded files once no point names them."""
         catalog = self._catalog
+        # An object store has no lock, so another pruning may have replaced these files meanwhile.
+        if gone := {file.name for file in (*self._base.tables, *log)}.difference(catalog.target.names()):
+            raise StorageError(
+                f"the pruning has stopped, because {min(gone)} has vanished from the backup at "
+                f"{catalog.target}; another pruning is probably running, so let that one finish"
+            )
         catalog.put(replace(self._base, log=tuple(ordered(log)), is_base=True, is_thinned=is_thinned))
         # The newest goes first, because a point needs the files of those before it.
         while self._old:
@@ -191,17 +197,21 @@ class _Pruning:
 
 
 class _Unchanged:
-    """Reads a target and ignores all changes, for a dry run."""
+    """Reads a target for a dry run. It ignores all changes, but lists the files that would be new."""
 
     def __init__(self, target: Target) -> None:
         self._target = target
-        self.read, self.names, self.sizes = target.read, target.names, target.sizes
+        self._new: list[str] = []
+        self.read, self.sizes = target.read, target.sizes
 
     def __str__(self) -> str:
         return str(self._target)
 
+    def names(self) -> list[str]:
+        return [*self._target.names(), *self._new]
+
     def write(self, name: str, data: bytes) -> None:
-        pass
+        self._new.append(name)
 
     def delete(self, name: str) -> None:
         pass

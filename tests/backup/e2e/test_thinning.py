@@ -93,7 +93,7 @@ def at_step(target, step, action):
 
     def before(operation, name):
         if next(steps) == step:
-            ran.append(operation)
+            ran.append((operation, name.partition("/")[0]))
             action()
 
     target.before = before
@@ -169,7 +169,7 @@ async def test_a_pruning_that_fails_at_any_operation_leaves_every_kept_state(his
         try:
             pruning.prune(target, KEEP_US)
         except StorageError:
-            failed.update(ran)
+            failed.update(operation for operation, _ in ran)
         else:
             assert not ran
             break
@@ -249,9 +249,13 @@ async def test_two_prunings_that_overlap_lose_no_entry(history, monkeypatch):
             pruning.prune(target, KEEP_US)
         if not ran:
             break
+        # Only a lock could keep the other pruning from running between the check and the write of the base.
+        if ran != [("write", "points")]:
+            assert Catalog(view(target)).missing() == []
         if (files := frozenset(target.files.items())) not in seen:
             seen.add(files)
-            await take(history.bus, view(target), full=True)
+            if Catalog(view(target)).missing():
+                await take(history.bus, view(target), full=True)
             check_whole(view(target), dict([min(history.kept.items())]))
     assert len(seen) > 1
 
