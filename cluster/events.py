@@ -68,6 +68,11 @@ class StandbyLeftBehind:
 
 
 @dataclass(frozen=True, slots=True)
+class BackupLeftBehind:
+    """Reports that this node has trimmed entries that the last backup lacks, so the next backup is full."""
+
+
+@dataclass(frozen=True, slots=True)
 class JoiningBegan:
     """Reports that the node does not vote, because its store was empty or had not caught up.
 

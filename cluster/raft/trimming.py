@@ -1,4 +1,4 @@
-"""Decides how much of the applied log a broker keeps for its peers.
+"""Decides how much of the applied log a broker keeps for its peers and for backups.
 
 * Every broker keeps a short tail, for peers that restart.
 * The leader keeps more for followers that lag, and for those that get a snapshot.
@@ -96,6 +96,8 @@ class Trimming:
         """Warn if this broker has just trimmed the next entry of the backup or, as leader, of a standby."""
         core = self._core
         if self._backup is not None and old_base <= self._backup.index < core.journal.base_index:
+            if core.emit is not None:
+                core.emit(events.BackupLeftBehind())
             logger.warning(
                 "this broker no longer keeps the log since the last backup, because %s; the next backup "
                 "copies all tables, and cannot restore the moments in between",

@@ -66,6 +66,7 @@ _STATE_CHANGES: dict[type, str] = {
     engine.StorageFull: "storage_full_or_free",
     engine.LogTrimmed: "log_trimmed",
     engine.StandbyLeftBehind: "standby_left_behind",
+    engine.BackupLeftBehind: "backup_left_behind",
     engine.EngineFailed: "engine_failed",
     state.TopicCreated: "topic_created",
     state.TopicUpdated: "topic_updated",

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from holdfast.chaos.sim import SimCluster
+from holdfast.cluster import events
 from holdfast.cluster.raft.settings import EngineSettings
 
 from .snapshots_kit import publish_in_turn
@@ -82,6 +83,7 @@ def test_the_log_is_given_up_when_backups_stop(settings, reason, caplog):
     publish_in_turn(sim, 20, size=1000)
     assert is_short(sim)
     assert caplog.text.count(reason) == 3
+    assert [node.events.count(events.BackupLeftBehind()) for node in sim.nodes.values()] == [1, 1, 1]
 
 
 def test_full_brokers_free_the_log_of_a_backup():

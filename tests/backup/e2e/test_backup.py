@@ -233,7 +233,8 @@ async def test_backups_taken_under_load_are_whole(tmp_path: Path, monkeypatch: p
     """Retention and deletions take entries away while they are copied, and others come in."""
     monkeypatch.setattr("holdfast.rpc.features.backup.service._LOG_BYTES", 20_000)
     monkeypatch.setattr("holdfast.rpc.features.backup.service._TABLE_BYTES", 1_000)
-    # Without the report, the broker keeps no log for the next backup.
+    # Entries vanish only if the broker keeps no log for the backup. With that log, each run would also copy
+    # all that the unlimited load has written during the run before, and the runs would grow ever longer.
     monkeypatch.setattr(Taking, "_report_stored", AsyncMock())
     settings = {"quota_bytes": 64 * MIB, "maintenance": {"interval_ms": 20}}
     async with running(tmp_path / "live", **settings) as (broker, bus):
