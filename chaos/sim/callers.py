@@ -27,6 +27,8 @@ _TRIES = 6
 _LOST = 0.15
 #: Calls that go to any broker, though the one before would answer.
 _ELSEWHERE = 0.2
+#: This share of the responses has its last outcomes carried by the next Receive.
+_CARRIED = 0.5
 #: Seconds a quick handler takes.
 _MOMENT = 0.002
 
@@ -93,6 +95,9 @@ class _Item:
         self.over.at = max(self.renewed, until)
 
 
+_Outcomes = Sequence[tuple[_Item, Verdict]]
+
+
 class Caller(Worker):
     """A program that asks for records, works on them and says what became of them, each by a call.
 
@@ -130,17 +135,20 @@ class Caller(Worker):
                 hands.create_task(self._serve())
 
     async def _serve(self) -> None:
+        carried: _Outcomes = []
         while not (self._ending or self.stopping):
-            items = await self._receive()
+            items, carried = await self._receive(carried), []
             if items:
-                await self._work_off(items)
+                carried = await self._work_off(items)
             else:
                 await self.pause(0.01, 0.3)
+        if carried:
+            await self._say(carried, [])
 
     # -- Receive -----------------------------------------------------------------------------
 
-    async def _receive(self) -> list[_Item]:
-        """Ask for records, again under the same id when the answer is lost."""
+    async def _receive(self, carried: _Outcomes) -> list[_Item]:
+        """Ask for records and report earlier outcomes, again under the same id when the answer is lost."""
         rng = self.rng
         self._requests += 1
         client = f"{self.name}.{self.life}.{self._requests}"
@@ -152,21 +160,25 @@ class Caller(Worker):
             wait_ms=round(wait * 1000),
             definition=to_definition(self.work.definition()),
             request_id=client if named else "",
+            settle=self._to_request(carried) if carried else None,
         )
         for attempt in range(_TRIES if named else 1):
             if attempt:
                 await self._rest(5.0)
-            started = self.now
+            started, notes = self.now, self._tell_all(carried, request.settle)
             answer = await self._call("Receive", request, bus_pb2.ReceiveResponse, wait)
             if answer is not None and named:
                 self._note_answer(client, started, answer.records)
             if answer is not None and (self.settling or rng.random() >= _LOST):
+                self._note_settled(carried, notes, answer.settled)
                 lease = self._certain(answer.ack_timeout_ms / 1000)
                 return [
                     self._received_by(client, f"{client}/{attempt}.{at}", each, started, lease)
                     for at, each in enumerate(answer.records)
                 ]
             self._lose(client, f"{client}/{attempt}", started)
+        if carried:
+            await self._say(carried, [])
         return []
 
     def _certain(self, lease: float) -> float:
@@ -210,8 +222,8 @@ class Caller(Worker):
 
     # -- records -----------------------------------------------------------------------------
 
-    async def _work_off(self, items: list[_Item]) -> None:
-        """Handle records one after the other, and say what became of each, or of all at the end."""
+    async def _work_off(self, items: list[_Item]) -> _Outcomes:
+        """Handle records in turn, and settle each, or all at the end. Return the outcomes left to carry."""
         rng = self.rng
         together = rng.random() < 0.5
         said: list[tuple[_Item, Verdict]] = []
@@ -222,9 +234,11 @@ class Caller(Worker):
                 await self._extend(left, rng.choice((1_000, 6_000, 8_000)))
             await asyncio.sleep(self.work.longest * rng.random() if slow else _MOMENT)
             said.append((left.pop(0), self._verdict()))
-            if not (together and left):
+            is_kept = together if left else rng.random() < _CARRIED
+            if not is_kept:
                 await self._say(said, left)
                 said = []
+        return said
 
     def _verdict(self) -> Verdict:
         if self._fares_well():
@@ -234,12 +248,26 @@ class Caller(Worker):
 
     # -- Settle ------------------------------------------------------------------------------
 
-    async def _say(self, said: Sequence[tuple[_Item, Verdict]], left: Sequence[_Item]) -> None:
+    async def _say(self, said: _Outcomes, left: Sequence[_Item]) -> None:
         """Say what became of records, again until it is known to be heard.
 
         Args:
             left: records of the same call, whose leases this renews.
         """
+        request = self._to_request(said)
+        for attempt in self._attempts():
+            if attempt:
+                await self._rest(1.0)
+            started, notes = self.now, self._tell_all(said, request)
+            answer = await self._call("Settle", request, bus_pb2.SettleResponse)
+            if answer is None or (not self.settling and self.rng.random() < _LOST):
+                continue
+            self._note_settled(said, notes, answer)
+            for item in left:
+                item.renew(self.now, started)
+            return
+
+    def _to_request(self, said: _Outcomes) -> bus_pb2.SettleRequest:
         delay = self.rng.choice((None, 0, 400, 2_000))
         request = bus_pb2.SettleRequest()
         for item, verdict in said:
@@ -251,25 +279,20 @@ class Caller(Worker):
                     failed.delay_ms = delay or 1_000
                 elif verdict == "nack" and delay is not None:
                     failed.delay_ms = delay
+        return request
+
+    def _note_settled(self, said: _Outcomes, notes: Sequence[Told], answer: bus_pb2.SettleResponse) -> None:
+        refused = {each.token: each.error.reason for each in answer.refused}
+        for (item, _), note in zip(said, notes, strict=True):
+            note.refused = refused.get(item.token, "")
+            if not note.refused:
+                note.confirmed = self.now
+                if self.now < item.over.at:
+                    item.over.at, item.over.orderly = self.now, True
+
+    def _tell_all(self, said: _Outcomes, request: bus_pb2.SettleRequest) -> list[Told]:
         delays = {failed.token: failed.delay_ms for failed in request.nacks if failed.HasField("delay_ms")}
-        for attempt in self._attempts():
-            if attempt:
-                await self._rest(1.0)
-            started = self.now
-            notes = [self._tell(item, verdict, delays.get(item.token)) for item, verdict in said]
-            answer = await self._call("Settle", request, bus_pb2.SettleResponse)
-            if answer is None or (not self.settling and self.rng.random() < _LOST):
-                continue
-            refused = {each.token: each.error.reason for each in answer.refused}
-            for (item, _), note in zip(said, notes, strict=True):
-                note.refused = refused.get(item.token, "")
-                if not note.refused:
-                    note.confirmed = self.now
-                    if self.now < item.over.at:
-                        item.over.at, item.over.orderly = self.now, True
-            for item in left:
-                item.renew(self.now, started)
-            return
+        return [self._tell(item, verdict, delays.get(item.token)) for item, verdict in said]
 
     def _tell(self, item: _Item, verdict: Verdict, delay_ms: int | None) -> Told:
         note = Told(
