@@ -55,6 +55,7 @@ OPTIONS: tuple[tuple[str, int], ...] = (
 URGENT = (
     "/holdfast.v1.Cluster/GetStatus",
     "/holdfast.v1.EventBus/Settle",
+    "/holdfast.v1.EventBus/Receive",  # Most callers send their acks with this method.
     "/holdfast.v1.EventBus/Transact",
     "/holdfast.v1.EventBus/TransactMany",
     "/grpc.health.v1.Health/Check",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from itertools import groupby
 from typing import NamedTuple
@@ -19,6 +20,7 @@ from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.results import Completed
 from holdfast.common.feature_levels import STORED_LEASES
+from holdfast.common.offset_runs import runs_of
 from holdfast.conditions.pacer import Pacer
 from holdfast.errors import (
     DeadlineExceededError,
@@ -38,7 +40,7 @@ from holdfast.v1 import bus_pb2, log_pb2
 logger = logging.getLogger(__name__)
 
 #: One ``Settle`` message holds at most this many items. That is about half of the group's ``MAX_ITEMS``,
-#: because each ack counts twice against that limit: once itself, and once for its range of offsets.
+#: because an ack can count twice against that limit: once itself, and once for its range of offsets.
 _ITEMS = 8_000
 #: A call waits this many seconds for the repair of a damaged batch.
 _REPAIR_S = 1.0
@@ -276,15 +278,19 @@ class Receiver:
         """Send the group one message. The receiver stays busy until it is durable, even without a caller."""
         self._number = number = self._number + 1
         settle = bus_pb2.Settle(number=number)
+        acked: dict[tuple[int, int], set[int]] = defaultdict(set)
         for item in items:
             if item.outcome is None:
-                settle.acks.append(item.offsets)
+                acked[item.token.alias, item.token.lease].add(item.token.offset)
             elif isinstance(item.outcome, bus_pb2.Nack):
                 settle.nacks.append(item.outcome)
                 nack = settle.nacks[-1]
                 nack.slot, nack.lease, nack.offset = item.token.alias, item.token.lease, item.token.offset
             else:
                 settle.extensions.add(of=item.offsets, by_ms=item.outcome.by_ms)
+        for (alias, lease), offsets in acked.items():
+            base, runs = runs_of(sorted(offsets))
+            settle.acks.add(slot=alias, lease=lease, base=base, runs=runs)
         self._live.settle(self.session, settle)
         self._held = self.session.holder.in_flight
         answer = self._settling[number] = self._loop.create_future()

@@ -41,6 +41,35 @@ async def test_an_urgent_call_does_not_wait_behind_others() -> None:
     assert served.index(b"status") < _OTHERS / 2
 
 
+@pytest.mark.slow
+async def test_polls_and_publishes_do_not_starve_each_other() -> None:
+    """A flood of each kind waits for the server, and each kind is served while the other still waits."""
+    served: list[bytes] = []
+
+    async def serve(request: bytes, _: Any) -> bytes:
+        served.append(request)
+        return b""
+
+    method, service = grpc.unary_unary_rpc_method_handler(serve), "holdfast.v1.EventBus"
+    handler = grpc.method_handlers_generic_handler(service, {"Publish": method, "Receive": method})
+    server = grpc_server.create()
+    server.add_generic_rpc_handlers((handler,))
+    grpc_server.queue_apart(server, (handler,))
+    address = grpc_server.bind(server, Address("127.0.0.1", 0))
+    async with grpc.aio.insecure_channel(str(address)) as channel:
+        publish, receive = (channel.unary_unary(f"/{service}/{name}") for name in ("Publish", "Receive"))
+        calls = [publish(b"publish", wait_for_ready=True) for _ in range(_OTHERS)]
+        calls += [receive(b"poll", wait_for_ready=True) for _ in range(5 * _OTHERS)]
+        await asyncio.sleep(0)
+        await server.start()
+        await asyncio.gather(*calls)
+    await server.stop(None)
+    polls = [at for at, request in enumerate(served) if request == b"poll"]
+    publishes = served[polls[0] : polls[-1]].count(b"publish")
+    assert polls[0] < _OTHERS / 2
+    assert publishes >= len(polls) / (2 * call_intake.AT_ONCE)
+
+
 async def _streaming_server(serve):
     method = grpc.stream_stream_rpc_method_handler(serve)
     handler = grpc.method_handlers_generic_handler("test.Broker", {"Join": method})
