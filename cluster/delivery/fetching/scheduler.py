@@ -7,7 +7,7 @@ Suspects, records that may have killed members, go before all of them, as far as
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from holdfast.cluster.delivery.fetching.delivering import Delivering
@@ -84,46 +84,77 @@ def next_delivery(
     hand_out = Selection(Draft(reader, group, holder, cache, holder.load.room(room), now, stamp_us, lingered))
     if not (flows := hand_out.with_known_keys(flows)):
         return None
-    search, turns = group.search, holder.suspect_turns
+    return _choose(hand_out, group, holder, flows, retries_first, now, stamp_us)
+
+
+def _choose(
+    hand_out: Selection,
+    group: Delivering,
+    holder: Holder,
+    flows: Sequence[Flow],
+    retries_first: int,
+    now: float,
+    stamp_us: int,
+) -> Fetched | None:
+    """Lease suspects, or else other records. During a rest, a lone suspect goes last."""
+    search = group.search
     holds_suspects = search.review(holder)
-    is_owner = group.definition.ordering == Ordering.PARTITION
     failing = [flow for flow in flows if len(flow.retrying)]
-    if turns.is_new and not (is_owner and holder.in_flight):
-        # If a suspect keeps crashing members, start a "rest": a period in which other records go before
-        # suspects. The downtime comes from the stored retry rows, as the leader forgets an empty group.
-        rows = (flow.retrying.get(offset) for flow in failing for offset in flow.retrying)
-        seconds = turns.rest_after_crashes(rows, stamp_us, now)
-        # This debt holds back ordinary retries for the first half of the rest, because one slow retry could
-        # otherwise use up the whole rest.
-        holder.share.debt += seconds * holder.share.calls / 4
-        # A partition's owner repeats this check until it has had a rest, because it may later take over a
-        # partition with a suspect, together with healthy partitions.
-        turns.is_new = is_owner and not seconds
-    rests = turns.rests(now)
+    if holder.suspect_turns.is_new:
+        _rest_after_crashes(group, holder, failing, now, stamp_us)
+    rests = holder.suspect_turns.rests(now)
     suspected = hand_out.with_suspects(failing)
     alone = search.alone(suspected, holder, stamp_us, int(rests)) if suspected else []
-    fetched = None
     if search.stands_aside(holder, alone):
         if holder.in_flight:
             return None
-        fetched = hand_out.suspects(alone)
-    if fetched is None and suspected:
+        if (fetched := hand_out.suspects(alone)) is not None:
+            return fetched
+    if suspected:
         holder.share.has_left_some = True
-        fetched = hand_out.suspects(search.together(suspected, holder, stamp_us))
-    if fetched is None:
-        # Send no prefetch to a handler that holds suspects. Its next suspect would wait behind the prefetched
-        # records, and a crash would lose those records too.
-        is_limited = holds_suspects and holder.share.is_handler
-        withheld = max(holder.credits - max(holder.concurrency - holder.in_flight, 0), 0) if is_limited else 0
-        holder.credits -= withheld
-        holder.share.has_left_some |= is_limited
-        try:
-            fetched = hand_out.from_all(flows, retries_first)
-        finally:
-            holder.credits += withheld
+        if (fetched := hand_out.suspects(search.together(suspected, holder, stamp_us))) is not None:
+            return fetched
+    if holds_suspects and holder.share.is_handler:
+        fetched = _without_prefetch(hand_out, holder, flows, retries_first)
+    else:
+        fetched = hand_out.from_all(flows, retries_first)
     if fetched is None and rests and not holder.in_flight:
-        fetched = hand_out.suspects(search.alone(suspected, holder, stamp_us, 0))
+        return hand_out.suspects(search.alone(suspected, holder, stamp_us, 0))
     return fetched
+
+
+def _rest_after_crashes(
+    group: Delivering, holder: Holder, failing: Sequence[Flow], now: float, stamp_us: int
+) -> None:
+    """Start a *rest* if a suspect keeps crashing members: a period in which other records go first."""
+    is_owner = group.definition.ordering == Ordering.PARTITION
+    if is_owner and holder.in_flight:
+        return
+    # The downtime comes from the stored retry rows, as the leader forgets an empty group.
+    rows = (flow.retrying.get(offset) for flow in failing for offset in flow.retrying)
+    seconds = holder.suspect_turns.rest_after_crashes(rows, stamp_us, now)
+    # This debt holds back ordinary retries for the first half of the rest, because one slow retry could
+    # otherwise use up the whole rest.
+    holder.share.debt += seconds * holder.share.calls / 4
+    # A partition's owner repeats this check until it has had a rest, because it may later take over a
+    # partition with a suspect, together with healthy partitions.
+    holder.suspect_turns.is_new = is_owner and not seconds
+
+
+def _without_prefetch(
+    hand_out: Selection, holder: Holder, flows: Sequence[Flow], retries_first: int
+) -> Fetched | None:
+    """Lease only as many records as a handler that holds suspects can begin at once.
+
+    Its next suspect would wait behind prefetched records, and a crash would lose those records too.
+    """
+    withheld = max(holder.credits - max(holder.concurrency - holder.in_flight, 0), 0)
+    holder.credits -= withheld
+    holder.share.has_left_some = True
+    try:
+        return hand_out.from_all(flows, retries_first)
+    finally:
+        holder.credits += withheld
 
 
 def take_up(
