@@ -184,7 +184,8 @@ class Delivery(Section, frozen=True):
     max_outgoing_mib: int = 48
     #: Size of the cache of decoded batches. The broker uses it to deliver single records from a batch.
     batch_cache_mib: int = 32
-    #: Time for which the leader collects settled records into one log entry.
+    #: Time for which the leader collects settled records into one log entry. Calls of `Receive` and
+    #: `Settle` wait only while their group's previous entry is in flight.
     settle_delay_ms: int = 10
     #: Used instead of `delivery.settle_delay_ms` in at-most-once groups and groups without a definition,
     #: because their consumers wait for the log entry.

@@ -70,8 +70,13 @@ def test_the_caller_of_a_late_ack_may_be_gone_before_it_is_durable(scene: Caller
         await scene.publish("a", "b")
         given = await scene.receive()
         late = of_earlier_leader(given[b"a"])
+        followers = [node.node_id for node in scene.sim.followers()]
+        for node_id in followers:
+            scene.sim.pause(node_id)
         with pytest.raises(grpc.aio.AioRpcError):
-            await scene.settle(late, timeout=0.006)
+            await scene.settle(late, timeout=0.02)
+        for node_id in followers:
+            scene.sim.resume(node_id)
         await asyncio.sleep(1)
         assert await scene.settle(late, given[b"b"]) == []
 

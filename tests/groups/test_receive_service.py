@@ -20,7 +20,7 @@ async def test_a_call_that_waits_for_its_grant_leases_from_receivers_that_are_ke
             waiting.set()
             await granted.wait()
 
-    async def run(call, until, replays):
+    async def run(call, until, replays, acks):
         used[call._request.group] = call._live
 
     node.policy.required, node.policy.demand = True, demand

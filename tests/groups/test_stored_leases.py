@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from holdfast import GroupDefinition, Nack, Retry
+from holdfast import Nack
 from holdfast.client.transport.connection import Connection
 from holdfast.cluster.levels import LATEST
 from holdfast.common.feature_levels import STORED_LEASES
@@ -16,45 +16,15 @@ from holdfast.errors import GroupConflictError, StorageFullError
 from holdfast.rpc.services.consume import receiver
 from holdfast.rpc.services.consume.receiver import Receiver
 from holdfast.v1 import bus_pb2
-from tests.support.sim_callers import TopicStage
+from tests.support.sim_callers import ReceiveStage
 
 BOTH_LEVELS = [STORED_LEASES.level - 1, LATEST]
 YEAR_US = 365 * 86_400 * 10**6
 
 
-class Receivers(TopicStage):
-    """Has the group ``g``. Each call is made by a new client, as by a serverless function."""
-
-    def begin(self, values, ordering="key", **options):
-        """Publish values such as ``a1``, whose first letter is their key."""
-        options = {"ack_timeout": 20, "retry": Retry(initial=0)} | options
-        self.definition = GroupDefinition(topics=["t"], ordering=ordering, **options)
-        self.do(lambda bus: bus.put_group("g", self.definition))
-        self.do(lambda bus: bus.publish_many("t", values.split(), [value[0] for value in values.split()]))
-
-    def receive(self, records=10, wait=0, **more):
-        self.last = self.do(lambda bus: bus.receive("g", records, wait=wait, **more))
-        return {each.record.value.decode(): each.token for each in self.last}
-
-    def settle(self, *acks, **more):
-        refused = self.do(lambda bus: bus.settle(acks, **more))
-        return {token: error.reason for token, error in refused.items()}
-
-    def crash(self):
-        leader = self.sim.leader().node_id
-        self.sim.crash(leader)
-        self.sim.elect()
-        self.start(leader)
-
-    def seconds_until(self, values):
-        began = self.sim.world.now
-        assert list(self.receive(wait=60)) == values.split()
-        return self.sim.world.now - began
-
-
 @pytest.fixture
 def scene(request):
-    made = Receivers(getattr(request, "param", LATEST))
+    made = ReceiveStage(getattr(request, "param", LATEST))
     yield made
     made.front.close()
     assert made.front.loops.errors == []

@@ -245,6 +245,30 @@ def test_the_replay_gets_a_tenth_of_the_groups_limit(scene, limit, records, busy
     assert 0.06 <= sum(record.replay == "fix" for record in got) / len(got) <= 0.14
 
 
+def test_a_replay_does_not_overtake_a_live_record_that_waits_for_a_carried_ack(scene):
+    scene.begin(numbered("old", 50))
+    scene.publish([f"a{number}" for number in range(9)])
+    scene.replay()
+    held = {}
+    for number in range(9):
+        held = scene.receive(1, acks=held.values())
+        assert list(held) == [f"a{number}"]
+
+
+def test_a_lone_caller_of_a_replay_costs_one_entry_for_each_call(scene):
+    scene.begin(numbered("old", 30))
+    scene.replay()
+
+    async def consume(bus):
+        held, indexes = [], []
+        for _ in range(25):
+            held = await bus.receive("g", wait=1, acks=[each.token for each in held], takes_replays=True)
+            indexes.append(scene.sim.leader().engine.status().last_log_index)
+        return indexes[-1] - indexes[-21]
+
+    assert scene.do(consume) == 20
+
+
 def test_a_replay_waits_while_live_records_fill_every_response(scene):
     scene.begin(numbered("old", 10))
     scene.replay()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+from holdfast import GroupDefinition, Retry
 from holdfast.chaos.sim.services import ClientProcess
 from holdfast.client.options import ClientOptions
 from holdfast.cluster.levels import LATEST
@@ -71,3 +72,33 @@ class TopicStage(Stage):
     def do(self, story):
         """Run ``story(bus)`` to its end, and return its result."""
         return self.until(self.spawn(story, self.admin), 90)
+
+
+class ReceiveStage(TopicStage):
+    """Has the group ``g``. Each call is made by a new client, as by a serverless function."""
+
+    def begin(self, values, ordering="key", **options):
+        """Publish values such as ``a1``, whose first letter is their key."""
+        options = {"ack_timeout": 20, "retry": Retry(initial=0)} | options
+        self.definition = GroupDefinition(topics=["t"], ordering=ordering, **options)
+        self.do(lambda bus: bus.put_group("g", self.definition))
+        self.do(lambda bus: bus.publish_many("t", values.split(), [value[0] for value in values.split()]))
+
+    def receive(self, records=10, wait=0, **more):
+        self.last = self.do(lambda bus: bus.receive("g", records, wait=wait, **more))
+        return {each.record.value.decode(): each.token for each in self.last}
+
+    def settle(self, *acks, **more):
+        refused = self.do(lambda bus: bus.settle(acks, **more))
+        return {token: error.reason for token, error in refused.items()}
+
+    def crash(self):
+        leader = self.sim.leader().node_id
+        self.sim.crash(leader)
+        self.sim.elect()
+        self.start(leader)
+
+    def seconds_until(self, values):
+        began = self.sim.world.now
+        assert list(self.receive(wait=60)) == values.split()
+        return self.sim.world.now - began

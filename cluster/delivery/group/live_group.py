@@ -260,6 +260,11 @@ class LiveGroup:
         finally:
             self.proposing.propose_due(now)
 
+    def flush_acks(self, now: float) -> None:
+        """Propose the queued acks and nacks as soon as the group may propose."""
+        self.settling.flush()
+        self.proposing.propose_due(now)
+
     def settle_late(
         self, handled: Iterable[Handled], receipt: Receipt, now: float
     ) -> list[tuple[Handled, HoldfastError]]:

@@ -149,6 +149,13 @@ class LiveGroups:
         finally:
             self._after(group, now)
 
+    def flush_acks(self, name: str) -> None:
+        """Propose a group's queued acks and nacks without waiting for more."""
+        group, now = self.groups.get(name), self._clock()
+        if group is not None:
+            group.flush_acks(now)
+            self._after(group, now)
+
     def credit(self, session: Session, records: int, *, taken: bool = False) -> None:
         """Add to a member's credits, the number of records that it may be sent.
 

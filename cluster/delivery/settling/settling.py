@@ -112,7 +112,7 @@ class Settling:
         self._limits = limits
         self._delay = delay
         self._short = min(short, delay)
-        self._hurried = False
+        self._queued_delay = delay  # The changes that are queued now wait this long.
         self._portions: dict[PartitionKey, Portion] = {}
         self._charges: list[Charge] = []
         self._chunks = 0  # This estimates the number of queued chunks.
@@ -254,7 +254,7 @@ class Settling:
         if self.waiting_since is None:
             return max(self._counts_due_at, self._not_before) if self.redeliveries else None
         full = self._chunks >= ENOUGH_CHUNKS or len(self._charges) >= ENOUGH_CHARGES
-        delay = 0.0 if full else self._short if self._hurried else self._delay
+        delay = 0.0 if full else self._queued_delay
         at = max(self.waiting_since + delay, self._not_before)
         if self._may_wait and not full:
             at = max(at, self._long_spaced_until if self._records < FEW_RECORDS else self._spaced_until)
@@ -268,7 +268,12 @@ class Settling:
 
     def hurry(self) -> None:
         """Use the short delay for the queued changes, because a caller waits for them."""
-        self._hurried = True
+        self._queued_delay = min(self._queued_delay, self._short)
+
+    def flush(self) -> None:
+        """Make the queued changes due without a delay. The pause after a failed operation still applies."""
+        if self.waiting_since is not None:
+            self._queued_delay, self._may_wait = 0.0, False
 
     def _portion(self, key: PartitionKey, now: float) -> Portion:
         self._note(now)
@@ -311,7 +316,7 @@ class Settling:
         portions = self._take_portions(skip, len({charge.key for charge, _ in charges}))
         redeliveries, self.redeliveries = self.redeliveries, Counter()
         self._restart(now)
-        self._hurried, self._records = False, 0
+        self._queued_delay, self._records = self._delay, 0
         self._spaced_until = _next_multiple(now, SPACING * self._delay)
         self._long_spaced_until = _next_multiple(now, LONG_SPACING * self._delay)
         if not (portions or charges or redeliveries):

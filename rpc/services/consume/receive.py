@@ -18,6 +18,7 @@ from holdfast.rpc.node.status import invalid, to_wire
 from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
+from holdfast.rpc.services.consume.carried_acks import CarriedAcks
 from holdfast.rpc.services.consume.cuts import check_member_start
 from holdfast.rpc.services.consume.receive_call import ReceiveCall
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
@@ -79,16 +80,38 @@ class ReceiveService(Service):
             raise invalid("request_id", f"the request_id has more than {MAX_REQUEST_ID} characters")
         loop = asyncio.get_running_loop()
         until = loop.time() + max(0.0, min(request.wait_ms / 1000, timeout - _WAY_BACK_S))
-        settled = await self.settle(request.settle, timeout) if request.HasField("settle") else None
+        acks, settled = await self._apply_acks(request, loop.time() + timeout), None
+        if acks is None and request.HasField("settle"):
+            settled = await self.settle(request.settle, timeout)
         with self._counted("Receive"):
             async with self._bridge.needing_rows(timeout):
-                response = await self._receive(request, until, timeout)
+                response = await self._receive(request, until, timeout, acks)
+        if acks is not None:
+            settled = await acks.response()
         if settled is not None:
             response.settled.CopyFrom(settled)
         return response
 
+    async def _apply_acks(self, request: bus_pb2.ReceiveRequest, deadline: float) -> CarriedAcks | None:
+        """Apply a call's outcomes without waiting for the log, if they just ack a response of its group."""
+        outcomes = request.settle
+        if not outcomes.acks or outcomes.nacks or outcomes.extensions:
+            return None
+        try:
+            group = decode(outcomes.acks[0]).group
+        except InvalidArgumentError:
+            return None  # ``settle`` reports the malformed token.
+        if live_group(group) != request.group:
+            return None
+        await self._policy.demand([Need("consume", "group", request.group)])
+        receivers = self._groups.get(group)
+        if receivers is None or (refusals := receivers.ack_response(outcomes.acks)) is None:
+            return None
+        now = asyncio.get_running_loop().time
+        return CarriedAcks(group, refusals, lambda: self.settle(outcomes, deadline - now()))
+
     async def _receive(
-        self, request: bus_pb2.ReceiveRequest, until: float, timeout: float
+        self, request: bus_pb2.ReceiveRequest, until: float, timeout: float, acks: CarriedAcks | None
     ) -> bus_pb2.ReceiveResponse:
         if request.HasField("definition"):
             await self._node.level.require(request.definition)
@@ -103,7 +126,7 @@ class ReceiveService(Service):
         known = self._groups.items() if request.takes_replays else ()
         replays = [each for name, each in known if each is not live and live_group(name) == request.group]
         find = partial(self._find, self._node.groups.host())
-        return await ReceiveCall(request, access, self._settings, live, find).run(until, replays)
+        return await ReceiveCall(request, access, self._settings, live, find).run(until, replays, acks)
 
     @call("EventBus/Settle", Free.SERVICE, leader=True)
     async def settle(self, request: bus_pb2.SettleRequest, timeout: float) -> bus_pb2.SettleResponse:

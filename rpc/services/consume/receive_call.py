@@ -18,6 +18,7 @@ from holdfast.errors import (
     UnknownReplayError,
 )
 from holdfast.rpc.access.consuming import MemberAccess
+from holdfast.rpc.services.consume.carried_acks import CarriedAcks
 from holdfast.rpc.services.consume.receivers import PULSE_S, Receivers, wait_for_any
 from holdfast.v1 import bus_pb2
 
@@ -58,11 +59,14 @@ class ReceiveCall:
         self._using_replay = ExitStack()
         self._notice: bus_pb2.Notice | None = None
 
-    async def run(self, until: float, replays: Iterable[Receivers]) -> bus_pb2.ReceiveResponse:
+    async def run(
+        self, until: float, replays: Iterable[Receivers], acks: CarriedAcks | None
+    ) -> bus_pb2.ReceiveResponse:
         """Return records as soon as there are some, or an empty response at the time ``until``.
 
         Args:
             replays: the receivers of the group's replays, which may hold the response to an earlier attempt.
+            acks: the call's acks, if they are applied and may not be durable yet.
 
         Raises:
             OverloadedError: ``max_receivers_per_group`` other calls hold records of the group.
@@ -74,6 +78,10 @@ class ReceiveCall:
                 with self._despite_replay_errors():
                     if (found := await earlier.again(self._request.request_id)) is not None:
                         return self._finish(earlier.with_notice(found))
+            if acks is not None:
+                if (found := await self._take_beside(acks)) is not None:
+                    return self._finish(found)
+                await acks.response()  # More records may be free once the acks are durable.
             return self._finish(await self._poll(until))
 
     @property
@@ -84,21 +92,36 @@ class ReceiveCall:
         is_replays_turn = self._live.live_lead >= LIVE_PER_REPLAYED
         return [self._replay, self._live] if is_replays_turn else [self._live, self._replay]
 
+    def _look(self) -> bool:
+        """Prepare the receivers of all sources, and tell whether the live group has no room for the call."""
+        is_full = self._live.look(self._request)
+        if self._request.takes_replays:
+            self._follow_offer()
+        return is_full
+
+    async def _take_beside(self, acks: CarriedAcks) -> bus_pb2.ReceiveResponse | None:
+        """Look for records once, without waiting, so that their lease shares a log entry with the acks."""
+        self._look()
+        if self._awaits_restored_lease:
+            return None
+        if (found := await self._again()) is None:
+            # The acks may free records of their own source, and no later source may overtake those.
+            first = self._sources[0]
+            sources = [first] if first.name == acks.group else self._sources
+            found, _ = await self._take(sources, self._began, acks)
+        return None if found is None else self._pass_turn(found)
+
     async def _poll(self, until: float) -> bus_pb2.ReceiveResponse:
         while True:
-            is_full = self._live.look(self._request)
-            if self._request.takes_replays:
-                self._follow_offer()
+            is_full = self._look()
             if self._awaits_restored_lease:
                 await wait_for_any(self._sources, self._began + PULSE_S)
                 continue
             found, is_stale = await self._again(), False
             if found is None:
-                found, is_stale = await self._take(until)
+                found, is_stale = await self._take(self._sources, until)
             if found is not None:
-                for source in self._sources:
-                    source.wake()  # More records may be available for other calls.
-                return found
+                return self._pass_turn(found)
             now = self._now()
             if now >= until and is_full:
                 most = self._settings.max_receivers_per_group
@@ -110,6 +133,12 @@ class ReceiveCall:
             if not is_stale or now >= until:
                 await wait_for_any(self._sources, until if until > now else now + PULSE_S)
 
+    def _pass_turn(self, found: bus_pb2.ReceiveResponse) -> bus_pb2.ReceiveResponse:
+        """Wake other calls, because more records may be available, and return the response."""
+        for source in self._sources:
+            source.wake()
+        return found
+
     async def _again(self) -> bus_pb2.ReceiveResponse | None:
         for source in self._sources:
             with self._despite_replay_errors(source):
@@ -117,14 +146,16 @@ class ReceiveCall:
                     return source.with_notice(found)
         return None
 
-    async def _take(self, until: float) -> tuple[bus_pb2.ReceiveResponse | None, bool]:
+    async def _take(
+        self, sources: Iterable[Receivers], until: float, acks: CarriedAcks | None = None
+    ) -> tuple[bus_pb2.ReceiveResponse | None, bool]:
         """Lease records. Without any, also tell whether the call should look again instead of waiting."""
         wakes, is_cut_short = {}, False
-        for source in self._sources:
+        for source in sources:
             now, is_live = self._now(), source is self._live
             scan_until = max(until, now + _MIN_SCAN_S) if is_live else now + _REPLAY_SCAN_S
             with self._despite_replay_errors(source):
-                if (found := await source.take(self._request, self._access, scan_until)) is not None:
+                if (found := await source.take(self._request, self._access, scan_until, acks)) is not None:
                     self._count_share(len(found.records), is_live=is_live)
                     return source.with_notice(found), False
             is_cut_short |= self._now() >= scan_until

@@ -29,10 +29,12 @@ from holdfast.errors import (
     UnavailableError,
     from_reason,
 )
-from holdfast.rpc.node.bridge import EngineBridge, Repaired, unwrap
+from holdfast.rpc.node.bridge import Repaired, unwrap
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.runtime.group_host import GroupHost
+from holdfast.rpc.services.consume.carried_acks import CarriedAcks, Refusals
 from holdfast.rpc.services.consume.receive_tokens import Token, decode
+from holdfast.rpc.services.consume.shared_entries import SharedEntries
 from holdfast.storage import archive, partitions
 from holdfast.storage.damage import DamagedRowError
 from holdfast.v1 import bus_pb2, log_pb2
@@ -86,25 +88,26 @@ class Receiver:
     def __init__(
         self,
         host: GroupHost,
-        bridge: EngineBridge,
+        entries: SharedEntries,
         start: bus_pb2.SubscribeStart,
         seat_ms: int,
         changed: Callable[[], None],
     ) -> None:
         self.request_id = ""
         self.answer: bus_pb2.ReceiveResponse | None = None
+        self._tokens: dict[str, Token] = {}  # These are the tokens of ``answer``, by their texts.
         self._is_repeated = False  # If true, ``answer`` has also been sent to a retry of the call.
         # The stored lease names this many records. If fewer are in flight, the receiver has lost some.
         self._held = 0
         self._caller_until = 0.0  # A seek has ended the lease, but the caller may work until this time.
-        self._bridge = bridge
+        self._entries = entries
         self._live = host.live
         self._changed = changed
         self._loop = asyncio.get_running_loop()
         self._listens = False
         self._taking = False
         self._number = 0
-        self._settling: dict[int, asyncio.Future[Sequence[bus_pb2.Refusal]]] = {}
+        self._settling: dict[int, Refusals] = {}
         hello = msgspec.structs.replace(
             check_start(start, max_credits=0), seat_ms=seat_ms, by_calls=True, caller=CALLER.get()
         )
@@ -116,6 +119,11 @@ class Receiver:
         session = self.session
         busy = self._taking or session.holder.in_flight or self._settling
         return session.welcomed and not (session.ended or busy or self._loop.time() < self._caller_until)
+
+    @property
+    def is_finishing(self) -> bool:
+        """Tell whether the receiver holds no records, and only waits until their outcomes are durable."""
+        return bool(self._settling) and not self.session.holder.in_flight
 
     def has(self, request_id: str) -> bool:
         """Tell whether the receiver holds records of the call with this id."""
@@ -140,11 +148,20 @@ class Receiver:
         return item._replace(token=msgspec.structs.replace(item.token, alias=partition.alias, lease=0))
 
     async def lease(
-        self, request_id: str, answer: bus_pb2.ReceiveResponse, tokens: Sequence[Token]
-    ) -> bus_pb2.ReceiveResponse:
-        """Keep the response for records that ``take`` has leased, and return it once the lease is durable."""
+        self,
+        request_id: str,
+        answer: bus_pb2.ReceiveResponse,
+        tokens: Sequence[Token],
+        acks: CarriedAcks | None,
+    ) -> bus_pb2.ReceiveResponse | None:
+        """Keep the response for records that ``take`` has leased, and return it once the lease is durable.
+
+        Args:
+            acks: must be durable too. Otherwise the records are given back, and the result is None.
+        """
         context, session = self._state.context, self.session
         self.request_id, self.answer, self._is_repeated = request_id, answer, False
+        self._tokens = {each.token: token for each, token in zip(answer.records, tokens, strict=True)}
         if context.level() < STORED_LEASES.level:
             return answer
         session.stored = lease = log_pb2.StoredLease(
@@ -157,13 +174,14 @@ class Receiver:
         for (topic_id, partition, fence), same in groupby(tokens, lambda token: (*token.key, token.fence)):
             offsets = [token.offset for token in same]
             lease.records.add(topic_id=topic_id, partition=partition, fence=fence, offsets=offsets)
+        may_send = False
         try:
             await self._store()
-        except (HoldfastError, asyncio.CancelledError):
-            if session.ended is None and session.stored is lease and not self._is_repeated:
+            may_send = acks is None or await acks.are_stored()
+        finally:
+            if not may_send and session.ended is None and session.stored is lease and not self._is_repeated:
                 self._release(lease)
-            raise
-        return answer
+        return answer if may_send else None
 
     async def _store(self) -> None:
         """Store what is left of the lease, and wait until that is durable.
@@ -172,19 +190,20 @@ class Receiver:
             HoldfastError: the lease may not be stored, so the next leader may not know it.
         """
         if self.session.stored is not None and self.session.ended is None:
-            try:
-                unwrap(await self._propose(self.session.stored))
-            except (OutcomeUnknownError, DeadlineExceededError) as error:
-                raise UnavailableError("the lease of the records could not be stored; retry") from error
+            outcome = await self._propose(self.session.stored)
             # Fail if the session ended during the write. The group was then perhaps rebuilt from the member's
             # old row, which lacks this lease.
             if self.session.ended is not None:
                 raise self.why_ended()
+            try:
+                unwrap(outcome)
+            except (OutcomeUnknownError, DeadlineExceededError) as error:
+                raise UnavailableError("the lease of the records could not be stored; retry") from error
 
     def _propose(self, lease: log_pb2.StoredLease) -> asyncio.Future[Completed]:
         state, self._held = self._state, self.session.holder.in_flight
         op = log_pb2.Op(hold=to_store(state, self.session, lease, self._live.now))
-        return self._bridge.propose(encode_op(op), state.context.settings.call_timeout, self._live.term)
+        return self._entries.add_lease(self.session, encode_op(op))
 
     def _release(self, lease: log_pb2.StoredLease) -> None:
         """Give back the records of a lease without a charge, because they have reached no caller."""
@@ -267,14 +286,24 @@ class Receiver:
         for part, refusals in zip(parts, await asyncio.gather(*map(self._settle, parts)), strict=True):
             found += [(item, error) for item in part if (error := _refusal(item.token, refusals)) is not None]
         if not self.session.holder.in_flight:
-            self.answer = None
+            self.answer, self._tokens = None, {}
         # Update the stored lease only if records are still in flight, or if some were nacked. If all were
         # acked, the old lease is harmless, because a new leader ignores its settled records.
         if held and (nacks or self.session.holder.in_flight) and self.session.stored is lease:
             await self._store()
         return found
 
-    def _settle(self, items: Iterable[Item]) -> asyncio.Future[Sequence[bus_pb2.Refusal]]:
+    def ack_all(self, tokens: Sequence[str]) -> Refusals | None:
+        """Apply acks if they name exactly the records of the stored lease; otherwise return None."""
+        session = self.session
+        is_held = session.ended is None and session.stored is not None
+        if not (is_held and session.holder.in_flight == len(tokens) and self._tokens.keys() == set(tokens)):
+            return None
+        items = [Item(*each) for each in self._tokens.items()]
+        self.answer, self._tokens, self._caller_until = None, {}, 0.0
+        return self._settle(items)
+
+    def _settle(self, items: Iterable[Item]) -> Refusals:
         """Send the group one message. The receiver stays busy until it is durable, even without a caller."""
         self._number = number = self._number + 1
         settle = bus_pb2.Settle(number=number)
@@ -294,6 +323,7 @@ class Receiver:
         self._live.settle(self.session, settle)
         self._held = self.session.holder.in_flight
         answer = self._settling[number] = self._loop.create_future()
+        self._entries.add_acks(answer)
         return answer
 
     async def park_records(self, state: GroupState) -> None:
@@ -352,12 +382,13 @@ class Receiver:
                     answer.set_exception(self.why_ended())
             self._settling.clear()
         elif self.session.stored is not None and self.session.holder.in_flight < self._held:
-            try:
-                self._propose(self.session.stored)
-            except HoldfastError as error:
-                logger.warning("the next leader may wait for a lease that is over: %s", error)
+            self._propose(self.session.stored).add_done_callback(self._warn_if_unstored)
         self._held = self.session.holder.in_flight
         self._changed()
+
+    def _warn_if_unstored(self, outcome: asyncio.Future[Completed]) -> None:
+        if (error := outcome.result().error) is not None and self.session.ended is None:
+            logger.warning("the next leader may wait for a lease that is over: %s", error)
 
 
 def _is_removed(state: GroupState, token: Token) -> bool:

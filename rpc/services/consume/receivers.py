@@ -2,7 +2,8 @@
 
 A receiver holds the records of one call at a time. The caller's acks, nacks and silence count as that
 member's, so leases, order, retries and dead letters work as for any member. A group has a receiver for each
-call with unsettled records. Unused receivers leave it, and their partitions go to other members.
+call whose records are not durably settled. Unused receivers leave it, and their partitions go to other
+members.
 """
 
 from __future__ import annotations
@@ -35,9 +36,11 @@ from holdfast.rpc.access.consuming import MemberAccess
 from holdfast.rpc.node.bridge import Repaired
 from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.services.consume.carried_acks import CarriedAcks, Refusals
 from holdfast.rpc.services.consume.delivery_wire import add_plain
 from holdfast.rpc.services.consume.receive_tokens import HISTORY_BYTES, Token
 from holdfast.rpc.services.consume.receiver import Item, Receiver
+from holdfast.rpc.services.consume.shared_entries import SharedEntries
 from holdfast.v1 import bus_pb2
 
 _OTHER_HISTORY = "the token is from before the cluster was restored or recovered, or from another cluster"
@@ -51,10 +54,10 @@ class Receivers:
     """Creates, reuses and retires the receivers of one group.
 
     Args:
-        name: of the group, or of a named replay's hidden group.
         repaired: reads, and has damaged rows fetched from another node.
 
     Attributes:
+        name: of the group, or of a named replay's hidden group.
         wakes: how often there may have been new records.
         live_lead: for how many live records the callers have not had the replay's share yet.
         closed_offer: the group still makes this offer, but calls cannot get records by it.
@@ -64,11 +67,11 @@ class Receivers:
         self.wakes = self.live_lead = 0
         self.closed_offer: bus_pb2.ReplayOffer | None = None
         self._announced_offer = self._refused_offer = NO_OFFER
-        self._name = name
+        self.name = name
         self._replay = replay_of(name)
         self._host = host
         self._store = node.store
-        self._bridge = node.bridge
+        self._entries = SharedEntries(name, host, node.bridge, node.delivery)
         self._settings = node.delivery
         self._repaired = repaired
         self._loop = asyncio.get_running_loop()
@@ -93,18 +96,18 @@ class Receivers:
     @property
     def is_fetching(self) -> bool:
         """Tell whether records are on their way from the archive, so that an empty answer would mislead."""
-        group = self._host.live.groups.get(self._name)
+        group = self._host.live.groups.get(self.name)
         return group is not None and group.notifications.is_fetching
 
     def check_readable(self) -> None:
         """Raise the error of the group's archived records, if it has some that cannot be read."""
-        group = self._host.live.groups.get(self._name)
+        group = self._host.live.groups.get(self.name)
         if group is not None and group.notifications.fetch_error is not None:
             raise group.notifications.fetch_error.copy()
 
     def with_notice(self, response: bus_pb2.ReceiveResponse) -> bus_pb2.ReceiveResponse:
         """Add the group's latest warning to a response, unless another call has taken it."""
-        group = self._host.live.groups.get(self._name)
+        group = self._host.live.groups.get(self.name)
         if group is not None and group.state.notice is not None:
             response.notice.CopyFrom(group.state.notice)
             group.state.notice = None
@@ -115,7 +118,7 @@ class Receivers:
     def _warn_of_repeats(self, definition: Definition, response: bus_pb2.ReceiveResponse) -> None:
         """Add the warning that a member would log. A caller of Receive does not know the definition."""
         if self._repeats is None or self._repeats[0] != definition:
-            made = RepeatWarnings(self._name, definition.topics, definition.exclude, definition.reads)
+            made = RepeatWarnings(self.name, definition.topics, definition.exclude, definition.reads)
             self._repeats = definition, made
         for record in (each.record for each in response.records if each.record.headers):
             if text := self._repeats[1].check(record.topic, [(it.name, it.value) for it in record.headers]):
@@ -133,9 +136,14 @@ class Receivers:
         return answer
 
     async def take(
-        self, request: bus_pb2.ReceiveRequest, access: MemberAccess, until: float
+        self, request: bus_pb2.ReceiveRequest, access: MemberAccess, until: float, acks: CarriedAcks | None
     ) -> bus_pb2.ReceiveResponse | None:
-        """Lease records through an idle receiver, or return None. A scan ends at the time ``until``."""
+        """Lease records through an idle receiver, or return None.
+
+        Args:
+            until: the time at which a scan ends.
+            acks: the records are returned only if these acks become durable too.
+        """
         for member, receiver in list(self._receivers.items()):
             if not receiver.idle:
                 continue
@@ -146,7 +154,9 @@ class Receivers:
                 # Move this receiver to the end, so that the other receivers' partitions come first next time.
                 if self._receivers.get(member) is receiver:
                     self._receivers[member] = self._receivers.pop(member)
-                return await receiver.lease(request.request_id, *self._answer(receiver.session, fetched))
+                return await receiver.lease(
+                    request.request_id, *self._answer(receiver.session, fetched), acks
+                )
         return None
 
     def _read(self, access: MemberAccess, session: Session) -> Fetched | None:
@@ -167,7 +177,7 @@ class Receivers:
         for record in delivery.records:
             partition = partitions[record.topic, record.partition]
             token = Token(
-                group=self._name,
+                group=self.name,
                 session=session.id,
                 alias=partition.alias,
                 lease=fetched.lease,
@@ -190,7 +200,7 @@ class Receivers:
 
     @property
     def _offer(self) -> bus_pb2.ReplayOffer:
-        group = self._host.live.groups.get(self._name)
+        group = self._host.live.groups.get(self.name)
         return NO_OFFER if group is None else group.state.offer
 
     def open_offer(self) -> bus_pb2.ReplayOffer | None:
@@ -207,12 +217,12 @@ class Receivers:
     @property
     def is_done(self) -> bool:
         """Tell whether this is the hidden group of a replay whose records are all settled."""
-        group = self._host.live.groups.get(self._name)
+        group = self._host.live.groups.get(self.name)
         return group is not None and group.state.replay is not None and group.state.offer is NO_OFFER
 
     def may_restore(self, request_id: str) -> bool:
         """Tell whether an earlier leader may have stored a lease for this call, which no receiver has yet."""
-        group = self._host.live.groups.get(self._name)
+        group = self._host.live.groups.get(self.name)
         if not request_id or group is None:
             return False
         ghosts = (seat.ghost for seat in group.state.members.seats.values() if seat.session is None)
@@ -248,10 +258,27 @@ class Receivers:
                         refused[item.text] = error
             return refused | (await self._settle_late(late) if late else {})
 
+    def ack_response(self, tokens: Sequence[str]) -> Refusals | None:
+        """Apply the acks of one whole response, so that their call can go on with another receiver.
+
+        Returns:
+            None if nothing was done, and the call must wait for ``settle``.
+        """
+        if self._host.ended is not None or self._host.transfers:
+            return None
+        self._host.look()
+        group = self._host.live.groups.get(self.name)
+        # A second receiver would split a caller's ordered partitions. For a slow caller, that receiver would
+        # leave and join between two calls, which costs more entries than it saves.
+        if group is None or group.state.owned or self._loop.time() - self._used_at >= self._idle_s:
+            return None
+        applied = (receiver.ack_all(tokens) for receiver in self._receivers.values())
+        return next((each for each in applied if each is not None), None)
+
     async def _gather(self) -> None:
         """Wait until the group has read its rows, and receivers have taken over the restored leases."""
         while not any(each.session.welcomed and not each.session.ended for each in self._receivers.values()):
-            self.look(bus_pb2.ReceiveRequest(group=self._name))
+            self.look(bus_pb2.ReceiveRequest(group=self.name))
             await wait_for_any([self], self._loop.time() + PULSE_S)
         self._host.look()
         self._rejoin()
@@ -292,7 +319,8 @@ class Receivers:
             if not durable.done():  # The caller may have given up.
                 durable.set_result(receipt)
 
-        errors = dict(self._host.live.settle_late(self._name, handled, done))
+        errors = dict(self._host.live.settle_late(self.name, handled, done))
+        self._entries.add_acks(durable)
         while not durable.done():
             await asyncio.wait((durable,), timeout=PULSE_S)
             self._check_host()
@@ -311,16 +339,24 @@ class Receivers:
 
     @property
     def _state(self) -> GroupState:
-        return self._host.live.groups[self._name].state
+        return self._host.live.groups[self.name].state
 
     @property
     def is_ready(self) -> bool:
-        """Tell whether all receivers have their partitions; an empty response waits for that."""
+        """Tell whether the receivers have their partitions, and have looked; an empty response needs that."""
         sessions = [each.session for each in self._receivers.values()]
         if not sessions or not all(each.welcomed and not each.assignment_due for each in sessions):
             return False
         state = self._state
-        return not (state.gathering or state.rebalance_due or state.rebalance.in_flight)
+        return not (state.gathering or state.rebalance_due or state.rebalance.in_flight or self._awaits_room)
+
+    @property
+    def _awaits_room(self) -> bool:
+        """Tell whether all allowed receivers are busy, but one will be free as soon as the log answers."""
+        receivers = self._receivers.values()
+        if len(receivers) < self._settings.max_receivers_per_group or any(each.idle for each in receivers):
+            return False
+        return any(each.is_finishing for each in receivers)
 
     def _check_host(self) -> None:
         """Check that this node still leads.
@@ -334,7 +370,7 @@ class Receivers:
             raise NoLeaderError("this broker is transferring its leadership; retry")
 
     def look(self, request: bus_pb2.ReceiveRequest) -> bool:
-        """Add a receiver if none is idle or joining; return True if none is idle and the limit is reached.
+        """Add a receiver if none is idle or joining; return True if the most allowed calls hold records.
 
         Raises:
             HoldfastError: leadership is lost, a receiver has ended, or the group does not fit the request.
@@ -363,7 +399,7 @@ class Receivers:
         if len(self._receivers) < most:
             free = (name for name in map(self._member, range(1, most + 1)) if name not in self._receivers)
             self._join(next(free), request)
-        return len(self._receivers) >= self._settings.max_receivers_per_group
+        return len(self._receivers) >= self._settings.max_receivers_per_group and not self._awaits_room
 
     def _check(self, request: bus_pb2.ReceiveRequest) -> None:
         """Check that the group's definition fits a call, and warn once of each option that is overruled.
@@ -375,7 +411,7 @@ class Receivers:
         state, has = self._state, self._state.definition
         if has.semantics != Semantics.AT_LEAST_ONCE:
             raise FailedPreconditionError(
-                f"group {self._name!r} is {has.semantics.name.lower().replace('_', ' ')}, and Receive serves "
+                f"group {self.name!r} is {has.semantics.name.lower().replace('_', ' ')}, and Receive serves "
                 "at least once: join it as a member (Subscribe), or use another group"
             )
         if request.HasField("definition") and (differs := conflict(request.definition, has)) is not None:
@@ -403,7 +439,7 @@ class Receivers:
     def _join(self, member: str, request: bus_pb2.ReceiveRequest) -> None:
         definition = request.definition if request.HasField("definition") else None
         start = bus_pb2.SubscribeStart(
-            group=live_group(self._name),
+            group=live_group(self.name),
             protocol=2,
             member_id=member,
             consumer_name="receive",
@@ -412,7 +448,7 @@ class Receivers:
         if self._replay is not None:
             start.replay.name, start.replay.id = self._replay.name, self._replay.id
         seat_ms = round(self._settings.receiver_seat * 1000)
-        self._receivers[member] = Receiver(self._host, self._bridge, start, seat_ms, self.wake)
+        self._receivers[member] = Receiver(self._host, self._entries, start, seat_ms, self.wake)
 
     # -- times ------------------------------------------------------------------
 
@@ -452,7 +488,7 @@ class Receivers:
 
     @property
     def _idle_s(self) -> float:
-        group = self._host.live.groups.get(self._name)
+        group = self._host.live.groups.get(self.name)
         seats = () if group is None else group.state.members.seats
         alone = all(member.startswith(_NAME) for member in seats)
         return self._settings.receiver_idle if alone else self._settings.receiver_idle_beside_members

@@ -100,6 +100,20 @@ def test_one_operation_takes_all_pending_settlements() -> None:
     assert s.idle
 
 
+def test_a_flush_ends_the_delay_only_for_the_changes_that_are_queued() -> None:
+    s = settling()
+    s.flush()
+    s.settle(K, [(0, 1)], 0.0)
+    assert s.due_at == DELAY
+    s.flush()
+    s.hurry()
+    assert s.due_at == 0.0
+    assert collect(s) is not None
+    s.failed(0.0)
+    s.flush()
+    assert s.due_at == FIRST_PAUSE
+
+
 def test_an_awaited_settlement_uses_the_shorter_delay() -> None:
     s = settling()
     s.settle(K, [(0, 1)], 0.0)
