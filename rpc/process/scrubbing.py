@@ -19,7 +19,7 @@ _PAUSE_S = 10.0
 #: A pass begins at most this often, or a small store would keep an idle broker busy. After damage was found,
 #: the next pass begins sooner, because one pass may not get all rows repaired.
 _PASS_S, _DAMAGED_PASS_S = 60.0, 1.0
-#: Passes that found nothing are logged no more often than this.
+#: A pass is logged if damage has appeared or has gone, and otherwise no more often than this.
 _QUIET_S = 3600.0
 
 
@@ -50,6 +50,7 @@ class Scrubbing:
 
     async def _run(self, scrub: Scrub) -> None:
         passes = damaged = 0
+        had_found = False
         began = logged_at = self._clock.monotonic()
         while True:
             now = self._clock.monotonic()
@@ -62,14 +63,15 @@ class Scrubbing:
             if scrub.counters.passes > passes:
                 counters = scrub.counters
                 passes = counters.passes
-                has_found = counters.damaged > damaged
-                if has_found or now - logged_at >= _QUIET_S:
-                    damaged, logged_at = counters.damaged, now
+                found, damaged = counters.damaged - damaged, counters.damaged
+                has_found = found > 0
+                if has_found != had_found or now - logged_at >= _QUIET_S:
+                    had_found, logged_at = has_found, now
                     logger.info(
-                        "scrub: everything has been read: %d rows so far, %d damaged",
+                        "scrub: everything has been read: %d rows so far, %d damaged in this pass",
                         counters.rows,
-                        counters.damaged,
-                        extra={"rows": counters.rows, "damaged": counters.damaged},
+                        found,
+                        extra={"rows": counters.rows, "damaged": found},
                     )
                 due = max(due, began + (_DAMAGED_PASS_S if has_found else _PASS_S))
                 began = due
