@@ -55,6 +55,7 @@ class Checkup:
     space: Space
     expiry: Expiry | None
     on_time: frozenset[str] = frozenset()
+    at_risk: frozenset[str] = frozenset()
 
 
 async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: float | None = None) -> Checkup:
@@ -126,7 +127,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     if checks.failures:
         found.append(Finding("unchecked", "warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")
-    return Checkup(found, health, activity, behind, space, expiry, on_time)
+    at_risk = findings.groups_at_risk(failing) if isinstance(failing, Summary) else frozenset()
+    return Checkup(found, health, activity, behind, space, expiry, on_time, at_risk)
 
 
 async def groups_on_time(bus: Client, summary: Summary) -> frozenset[str]:

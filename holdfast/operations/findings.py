@@ -206,6 +206,11 @@ def of_suspects(found: GroupDiagnosis) -> Finding:
     return Finding("suspects", "warn", title, advice, ("groups", found.group), retries)
 
 
+def groups_at_risk(failing: Summary) -> frozenset[str]:
+    """Return the groups that may lose records to retention, from a summary with ``failures_only``."""
+    return frozenset(name for kind, name, *_ in failing.retention_risks if kind == "group")
+
+
 def of_retention(summary: Summary) -> Iterator[Finding]:
     """Yield the findings about groups, routes and named replays that may lose records to retention."""
     for kind, name, topic, share in summary.retention_risks:
@@ -266,7 +271,7 @@ def of_groups(
         yield Finding(
             "filter_fails", "warn", title, f"{failures}.", ("groups", name), command("group describe", name)
         )
-    explained = {*stuck, *on_time, *(name for kind, name, *_ in failing.retention_risks if kind == "group")}
+    explained = {*stuck, *on_time, *groups_at_risk(failing)}
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in explained]
     # Groups without members come first, so that `limit` does not cut them off in favour of mere backlogs.
     for group in sorted(late, key=lambda it: bool(it.members))[:limit]:

@@ -145,6 +145,18 @@ async def test_a_record_near_the_end_of_its_retention_is_shown_on_both_pages(sho
     assert "a record has used 60% of the retention of orders" in await get(shop, "/groups/billing")
 
 
+@pytest.mark.slow
+async def test_a_group_that_may_lose_records_is_not_green_in_the_lists(shop):
+    await shop.bus.change_topic("orders", retention_ms=60_000)
+    await shop.bus.publish("orders", b"x")
+    async with shop.bus.join("billing") as member:
+        await anext(aiter(member))
+        for seconds, state in ((35, "on time"), (10, "may lose records")):
+            await shop.test.advance(seconds)
+            for address in ("/", "/groups"):
+                assert f">{state}</" in await get(shop, address)
+
+
 def offsets(stream):
     rows = "".join(each["data"] for each in stream if each["event"] == "rows")
     return [int(each) for each in re.findall(r'href="/topics/orders/0/(\d+)"', rows)]

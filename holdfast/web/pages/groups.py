@@ -10,6 +10,7 @@ from fastapi import APIRouter, Request, Response
 
 from holdfast.errors import AlreadySettledError
 from holdfast.operations.checkup import groups_on_time
+from holdfast.operations.findings import groups_at_risk
 from holdfast.operations.records import Labeller
 from holdfast.text.time_text import epoch_us
 from holdfast.web.pages.actions import finish
@@ -35,8 +36,9 @@ async def groups(request: Request, bus: Bus, form: Form) -> Response:
     q, topic, skip = form.text("q"), form.text("topic"), form.whole("skip") or 0
     summary = await bus.summary(q, topic=topic, skip=skip, limit=PAGE_SIZE)
     on_time = await groups_on_time(bus, summary)
+    at_risk = groups_at_risk(await bus.summary(failures_only=True, limit=1))
     return page(
-        request, "groups.html", summary=summary, on_time=on_time, q=q, topic=topic, skip=skip, size=PAGE_SIZE
+        request, "groups.html", summary=summary, on_time=on_time, at_risk=at_risk, q=q, topic=topic, skip=skip, size=PAGE_SIZE
     )
 
 

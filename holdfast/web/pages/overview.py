@@ -30,4 +30,5 @@ async def overview(request: Request, bus: Bus) -> Response:
         plots=plots_of(found.activity.samples, found.space.quota),
         behind=found.behind,
         on_time=found.on_time,
+        at_risk=found.at_risk,
     )
