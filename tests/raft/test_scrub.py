@@ -158,7 +158,9 @@ def test_damage_that_the_scrub_finds_is_repaired() -> None:
 
 
 @in_virtual_time
-async def test_a_broker_reads_a_small_store_once_a_minute_and_sooner_after_damage(monkeypatch, caplog) -> None:
+async def test_a_broker_reads_a_small_store_once_a_minute_and_sooner_after_damage(
+    monkeypatch, caplog
+) -> None:
     async def in_this_thread(function, *arguments):
         return function(*arguments)
 
@@ -177,7 +179,7 @@ async def test_a_broker_reads_a_small_store_once_a_minute_and_sooner_after_damag
     assert [step.damaged for step in steps] == [0]
     await asyncio.sleep(2)
     assert [step.damaged for step in steps] == [0, 1, 1]
-    # Lasting damage is logged when it appears and when it has gone, so that the advice about it stays visible.
+    # Lasting damage is logged only twice, so that the advice about it stays visible.
     await asyncio.sleep(10)
     assert [record.damaged for record in caplog.records] == [1]
     store.writer().delete(Table.JOURNAL, journal.row_key(2))

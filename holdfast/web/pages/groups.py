@@ -38,7 +38,15 @@ async def groups(request: Request, bus: Bus, form: Form) -> Response:
     on_time = await groups_on_time(bus, summary)
     at_risk = groups_at_risk(await bus.summary(failures_only=True, limit=1))
     return page(
-        request, "groups.html", summary=summary, on_time=on_time, at_risk=at_risk, q=q, topic=topic, skip=skip, size=PAGE_SIZE
+        request,
+        "groups.html",
+        summary=summary,
+        on_time=on_time,
+        at_risk=at_risk,
+        q=q,
+        topic=topic,
+        skip=skip,
+        size=PAGE_SIZE,
     )
 
 
