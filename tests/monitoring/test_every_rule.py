@@ -153,6 +153,9 @@ INCIDENTS = {
     "ReplayMissed": Situation({'named_replay_missed{replay="r",group="g"}': during(1)}),
 }
 HEALTHY = {
+    "a paused named replay of old records": Situation(
+        {'group_overdue_seconds{group="_replay/g/fix/7",topic="t",partition="0"}': during(86_400)}
+    ),
     "an election": Situation(),
     "a polled group works off a backlog": Situation({OVERDUE: 200, MEMBERS: 0}, WORKS),
     "half of the delayed records": Situation({'timers_waiting{topic="t"}': 500_000}),
