@@ -104,6 +104,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     space = space_of(health, activity)
     expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
     found = [*findings.of_cluster(health, activity, expiry, now), *findings.of_replication(health)]
+    found += islice(findings.of_last_tokens(tokens, expiry, now), limit)
     found += of_space(health, activity, space)
     found += [
         *of_slow_leader(health),

@@ -68,7 +68,19 @@ def next_expiry(
         Expiry(f"certificate of {node}", at, command("security renew", node))
         for node, at in activity.certificates
     ]
-    found += [
+    found += _of_valid_tokens(tokens, now)
+    if ca is not None:
+        from cryptography import x509  # noqa: PLC0415  (Plain connections start faster without it.)
+
+        file = Path(ca).expanduser()
+        at = max(each.not_valid_after_utc for each in x509.load_pem_x509_certificates(file.read_bytes()))
+        advice = "Replace this file, here and at other clients, with the renewed ca.crt."
+        found.append(Expiry(f"authority in {file}", at, command("security show", file), advice))
+    return min(found, key=lambda each: each.at, default=None)
+
+
+def _of_valid_tokens(tokens: Iterable[TokenInfo], now: datetime) -> list[Expiry]:
+    return [
         Expiry(
             f"token of {token.identity}",
             token.expires_at,
@@ -78,14 +90,19 @@ def next_expiry(
         for token in tokens
         if token.expires_at is not None and token.expires_at > now
     ]
-    if ca is not None:
-        from cryptography import x509  # noqa: PLC0415  (Plain connections start faster without it.)
 
-        file = Path(ca).expanduser()
-        at = max(each.not_valid_after_utc for each in x509.load_pem_x509_certificates(file.read_bytes()))
-        advice = "Replace this file, here and at other clients, with the renewed ca.crt."
-        found.append(Expiry(f"authority in {file}", at, command("security show", file), advice))
-    return min(found, key=lambda each: each.at, default=None)
+
+def of_last_tokens(tokens: Iterable[TokenInfo], first: Expiry | None, now: datetime) -> Iterator[Finding]:
+    """Yield a finding for each identity whose last token expires soon, the earliest first.
+
+    Args:
+        first: the expiry that ``of_cluster`` reports. It must not hide the token behind an alert.
+    """
+    never = datetime.max.replace(tzinfo=now.tzinfo)
+    last = {it.identity: it for it in sorted(tokens, key=lambda it: it.expires_at or never)}
+    for expiry in sorted(_of_valid_tokens(last.values(), now), key=lambda it: it.at):
+        if expiry != first:
+            yield from _of_expiry(expiry, now)
 
 
 def of_cluster(
@@ -124,6 +141,10 @@ def of_cluster(
         title = f"Writes are slow: a commit takes up to {duration(max(slow), fine=True)}"
         advice = "Move other work off the brokers' disks and processors, and check the network between them."
         yield Finding("slow_commits", "warn", title, advice, command=status)
+    yield from _of_expiry(expiry, now)
+
+
+def _of_expiry(expiry: Expiry | None, now: datetime) -> Iterator[Finding]:
     if expiry is not None and expiry.at - now < EXPIRY:
         left = (expiry.at - now).total_seconds()
         title = f"The {expiry.what} " + (f"expires in {duration(left)}" if left > 0 else "has expired")

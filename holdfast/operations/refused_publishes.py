@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from holdfast import Activity
-from holdfast.errors import PermissionDeniedError, QuotaExceededError, UnknownTopicError
+from holdfast.errors import InvalidArgumentError, PermissionDeniedError, QuotaExceededError, UnknownTopicError
 from holdfast.operations.findings import Finding
 from holdfast.text.plain_text import plain
 from holdfast.text.shell import command
@@ -31,10 +31,13 @@ def of_refused_publishes(activity: Activity) -> Iterator[Finding]:
             title = f"In five minutes, {total:,} publishes were refused with {reason}" + (
                 named and f": {named}"
             )
-            step = _next_step(reason, *(largest[0][0] if largest else ("", "")))
-            yield Finding(
-                "refused_publishes", "warn", title, "The publishers' errors say what to do.", command=step
-            )
+            topic, identity = largest[0][0] if largest else ("", "")
+            advice = "The publishers' errors say what to do."
+            if reason == InvalidArgumentError.reason and topic:
+                # A violation of a schema has no reason of its own.
+                advice += f" The records may violate a schema; `{command('schema show', topic)}` shows it."
+            step = _next_step(reason, topic, identity)
+            yield Finding("refused_publishes", "warn", title, advice, command=step)
 
 
 def _in_words(topic: str, identity: str, count: int) -> str:

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from holdfast import Activity, ActivitySample, GroupSummary, Summary, TokenInfo, TopicSummary
 from holdfast.client.model.changes import from_change
 from holdfast.operations import disks, findings
+from holdfast.operations.refused_publishes import of_refused_publishes
 from holdfast.text.shell import command
 from holdfast.v1 import changes_pb2
 from holdfast.web.pages import flow_map, values
@@ -63,6 +64,27 @@ def test_the_next_expiry_is_the_first_certificate_or_valid_token():
     expiry = findings.next_expiry(activity, tokens, NOW)
     [finding] = findings.of_cluster(HEALTH, activity, expiry, NOW)
     assert finding.title == "The token of ada expires in 3 days"
+
+
+def test_the_first_expiry_does_not_hide_the_last_token_of_another_identity():
+    lives = [("rotated", 1), ("rotated", None), ("shop", 3), ("shop", 2), ("lasting", 15), ("gone", -1)]
+    tokens = [
+        TokenInfo(str(n), identity, NOW, days and NOW + timedelta(days=days), "")
+        for n, (identity, days) in enumerate(lives)
+    ]
+    [finding] = findings.of_last_tokens(tokens, findings.next_expiry(Activity(), tokens, NOW), NOW)
+    assert finding.title == "The token of shop expires in 3 days"
+    alone = tokens[2:3]
+    assert not list(findings.of_last_tokens(alone, findings.next_expiry(Activity(), alone, NOW), NOW))
+
+
+def test_refusals_of_invalid_records_point_to_the_schema():
+    activity = Activity(
+        readings=(("a", "refused_publishes", "INVALID_ARGUMENT", 31),),
+        refused_publishes=(("INVALID_ARGUMENT", "orders", "shop", 31),),
+    )
+    [finding] = of_refused_publishes(activity)
+    assert "`holdfast schema show orders`" in finding.advice
 
 
 def test_a_plot_leaves_a_gap_where_nothing_was_measured():
