@@ -245,6 +245,20 @@ def test_the_replay_gets_a_tenth_of_the_groups_limit(scene, limit, records, busy
     assert 0.06 <= sum(record.replay == "fix" for record in got) / len(got) <= 0.14
 
 
+def test_a_slow_caller_gets_the_replay_while_live_records_trickle_in(scene):
+    scene.begin(numbered("old", 3))
+    scene.replay()
+    got = []
+    for number in range(8):
+        scene.publish([f"new{number}.", f"next{number}."])
+        held = scene.receive(50, wait=10)
+        got += held
+        scene.settle(*held.values())
+        scene.sim.run_for(4)  # The leader drops idle receivers during this pause.
+    assert sum(value.startswith("old") for value in got) == 3
+    assert sum(value.startswith("ne") for value in got) == 16
+
+
 def test_a_replay_does_not_overtake_a_live_record_that_waits_for_a_carried_ack(scene):
     scene.begin(numbered("old", 50))
     scene.publish([f"a{number}" for number in range(9)])

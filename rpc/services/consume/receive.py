@@ -44,6 +44,8 @@ class ReceiveService(Service):
         self._repaired = partial(node.bridge.read_repaired, needed=True)
         self._host: GroupHost | None = None
         self._groups: dict[str, Receivers] = {}
+        #: The ``live_lead`` of dropped receivers, without which a slow caller never gives a replay its turn.
+        self._leads: dict[str, int] = {}
         self._calls = Counter[str]()
 
     @property
@@ -179,13 +181,17 @@ class ReceiveService(Service):
             self._host, host.store_leases = host, self._store_leases
             self._groups.clear()
         for name in [name for name, receivers in self._groups.items() if receivers.empty]:
-            del self._groups[name]
+            if lead := self._groups.pop(name).live_lead:
+                self._leads[name] = lead
+        while len(self._leads) > self._settings.max_groups:
+            del self._leads[next(iter(self._leads))]
         return self._find(host, group)
 
     def _find(self, host: GroupHost, group: str) -> Receivers:
         found = self._groups.get(group)
         if found is None:
             found = self._groups[group] = Receivers(group, host, self._node, self._repaired)
+            found.live_lead = self._leads.pop(group, 0)
         return found
 
 
