@@ -32,6 +32,9 @@ def scribble(message: Message, rng: random.Random, near: int) -> None:
         elif field.cpp_type == field.CPPTYPE_STRING:
             text = rng.randbytes(rng.randrange(20))
             setattr(message, field.name, text if field.type == field.TYPE_BYTES else text.hex())
+        elif field.cpp_type == field.CPPTYPE_ENUM:
+            # One more than the known values stands for a value of a later release.
+            setattr(message, field.name, rng.randrange(len(field.enum_type.values) + 1))
         else:
             top = (1 << 32) - 1 if "32" in str(field.type) or field.cpp_type in (3, 1) else (1 << 62)
             values = [0, 1, near, max(0, near - 1), near + 1, rng.randrange(near + 3), rng.randrange(top)]
