@@ -77,6 +77,16 @@ def test_a_missing_index_row_is_a_damaged_one(hole: int) -> None:
     assert step(store, 0).next_offset == 8
 
 
+def test_the_batches_before_a_damaged_index_row_are_served() -> None:
+    store = filled()
+    key = store._tables[Table.INDEX].keys[2]
+    assert store.flip_bit(Table.INDEX, key, 0)
+    assert step(store, 0).next_offset == 4
+    with pytest.raises(DamagedRowError) as caught:
+        step(store, 4)
+    assert (caught.value.table, caught.value.key) == (Table.INDEX, key)
+
+
 def test_every_flipped_bit_of_a_batch_is_found() -> None:
     store = filled(2)
     key = journal.row_key(3)
