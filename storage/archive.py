@@ -97,6 +97,7 @@ class _WithChunks:
         self.chunks = source
         self.get, self.get_slice, self.floor = r.get, r.get_slice, r.floor
         self.scan, self.scan_keys, self.count, self.last_key = r.scan, r.scan_keys, r.count, r.last_key
+        self.get_slices, self.scan_packed = r.get_slices, r.scan_packed
 
 
 def with_chunks(r: Reader, source: ChunkSource | None) -> Reader:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import islice, repeat, takewhile
+from operator import eq
 from typing import Any, NoReturn
 
 import lmdb
@@ -10,13 +13,16 @@ import lmdb
 from holdfast.errors import ClosedError, StorageError
 from holdfast.storage.damage import START_OVER, damaged_row, damaged_table
 from holdfast.storage.environment import Database
-from holdfast.storage.port import MAX_KEY_BYTES, Reader, Table
+from holdfast.storage.port import MAX_KEY_BYTES, Reader, Table, repeated
 from holdfast.storage.seal import SEAL_BYTES, SEED, seal, unsealed
 
 #: Only this table's rows lack a trailing checksum (seal). They are read in slices, and have their own CRC.
 UNSEALED = Table.JOURNAL
 
 _CONTENT, _SEAL = slice(-SEAL_BYTES), slice(-SEAL_BYTES, None)
+#: Up to this size, one copy of a whole value is cheaper than a memoryview for each of its slices.
+_COPIED_WHOLE = 8 << 10
+_EMPTY = memoryview(b"")
 
 
 def _over(*_: object) -> NoReturn:
@@ -70,6 +76,41 @@ class View(Reader):
         except lmdb.Error as error:
             raise read_error(table, error) from error
         return None if value is None else value[start : start + length].tobytes()
+
+    def get_slices(
+        self, table: Table, keys: Sequence[bytes], starts: Sequence[int], lengths: Sequence[int]
+    ) -> list[bytes]:
+        if table is not UNSEALED or not self._buffers:
+            return super().get_slices(table, keys, starts, lengths)
+        get, db, slices = self._get, self._dbs[table], []
+        value: Any
+        last_key, value, is_copy = None, b"", True
+        try:
+            for key, start, length in zip(keys, starts, lengths, strict=True):
+                if key != last_key:
+                    last_key, value = key, get(key, _EMPTY, db)
+                    if is_copy := len(value) <= _COPIED_WHOLE:
+                        value = value.tobytes()
+                part = value[start : start + length]
+                slices.append(part if is_copy else part.tobytes())
+        except lmdb.Error as error:
+            raise read_error(table, error) from error
+        return slices
+
+    def scan_packed(self, table: Table, start: bytes, stop: bytes, size: int, limit: int) -> list[bytes]:
+        if table is UNSEALED:
+            return super().scan_packed(table, start, stop, size, limit)
+        try:
+            cursor = self._placed(table, start, stop, False)
+            stored = [] if cursor is None else list(map(b"".join, islice(cursor.iternext(), limit)))
+        except lmdb.Error:
+            return super().scan_packed(table, start, stop, size, limit)  # It finds the rows before the error.
+        count = len(list(takewhile((size + SEAL_BYTES).__eq__, map(len, stored))))
+        fields = repeated(f"{size}s{SEAL_BYTES}s", count).unpack_from(b"".join(stored))
+        rows, seals = list(fields[::2]), list(fields[1::2])
+        if (computed := list(map(seal, rows, repeat(SEED[table])))) != seals:
+            del rows[list(map(eq, computed, seals)).index(False) :]
+        return rows[: bisect_left(rows, stop)]
 
     def has(self, table: Table, key: bytes) -> bool:
         """Tell whether a row exists, without checking its seal."""

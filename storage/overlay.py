@@ -8,7 +8,7 @@ thread may read. A reader keeps seeing the version that was newest when it began
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from holdfast.storage.lmdb_view import UNSEALED, View
@@ -73,6 +73,10 @@ class Overlay:
                 return stored if stored is None or table is UNSEALED else stored[:-SEAL_BYTES]
         return MISSING
 
+    def has_any(self, table: Table, keys: Iterable[bytes]) -> bool:
+        """Tell whether any version has changed one of these rows."""
+        return any(map(self._rows[table].__contains__, keys))
+
     def keys(self, table: Table, start: bytes, stop: bytes | None) -> list[bytes]:
         """List in order the keys with ``start <= key < stop`` that any version has changed."""
         keys = self._keys[table].copy()  # Copy atomically, because the writer may insert keys.
@@ -99,6 +103,18 @@ class OverlaidView(Reader):
         if isinstance(found, _Missing):
             return self._base.get_slice(table, key, start, length)
         return None if found is None else found[start : start + length]
+
+    def get_slices(
+        self, table: Table, keys: Sequence[bytes], starts: Sequence[int], lengths: Sequence[int]
+    ) -> list[bytes]:
+        if self._overlay.has_any(table, keys):
+            return super().get_slices(table, keys, starts, lengths)
+        return self._base.get_slices(table, keys, starts, lengths)
+
+    def scan_packed(self, table: Table, start: bytes, stop: bytes, size: int, limit: int) -> list[bytes]:
+        if self._overlay.keys(table, start, stop):
+            return super().scan_packed(table, start, stop, size, limit)
+        return self._base.scan_packed(table, start, stop, size, limit)
 
     def scan(
         self, table: Table, start: bytes = b"", stop: bytes | None = None, *, reverse: bool = False

@@ -14,9 +14,9 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import islice, takewhile
+from itertools import islice, starmap, takewhile
 from operator import attrgetter, itemgetter
 from typing import Literal
 
@@ -46,7 +46,8 @@ _ROW = struct.Struct(">IQIIqqqqQ")  # Feature level 1 adds the batch's hash.
 _ROW_CHAINED = struct.Struct(">IQIIqqqqQQ16s")  # Feature level 2 adds appended_at and digest_before.
 # Feature level 4 adds changed_at and whether the digest is known, then one "removed" bit per record.
 _ROW_REWRITTEN = struct.Struct(">IQIIqqqqQQ16sQ?")
-# A key followed by a chained row, and their fields in the order of IndexRow.
+# A key followed by a chained row, and their fields in the order of IndexRow. ``index_columns.py``
+# reads this layout too.
 _KEYED_ROW = struct.Struct(_KEY.format + _ROW_CHAINED.format[1:])
 _IN_ROW_ORDER = itemgetter(*range(2, 12), 0, 1, 12, 13)
 _BASE_OFFSET = attrgetter("base_offset")
@@ -296,6 +297,20 @@ def rows_from(r: Reader, topic_id: int, partition: int, base_offset: int) -> Ite
             yield IndexRow(*_IN_ROW_ORDER(unpack(key + value)))
         else:
             yield _decode(topic_id, partition, _KEY.unpack(key)[2], value)
+
+
+def packed_rows(r: Reader, topic_id: int, partition: int, start: int, stop: int, limit: int) -> list[bytes]:
+    """Return up to ``limit`` undecoded local rows that begin between two offsets, for ``index_columns``.
+
+    The list ends silently before a row that is damaged, was rewritten, or is older than feature level 2.
+    """
+    keys = _KEY.pack(topic_id, partition, start), _KEY.pack(topic_id, partition, stop)
+    return r.scan_packed(_INDEX, *keys, _KEYED_ROW.size, limit)
+
+
+def unpack_rows(rows: Iterable[bytes]) -> Iterator[IndexRow]:
+    """Decode the result of ``packed_rows``."""
+    return starmap(IndexRow, map(_IN_ROW_ORDER, map(_KEYED_ROW.unpack, rows)))
 
 
 def rewind(w: Writer, key: bytes, now_us: int) -> bool:

@@ -7,12 +7,16 @@ committed, as a power cut does).
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from enum import Enum
+from functools import lru_cache
+from itertools import islice
 from typing import Protocol
 
+from holdfast.errors import StorageError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 
 #: Returns the index rows of an archived chunk, or raises ``archive.NotLoadedError``. Any thread may call it.
@@ -68,6 +72,12 @@ class Table(Enum):
 MAX_KEY_BYTES = 511
 
 
+@lru_cache(maxsize=32)
+def repeated(fields: str, count: int) -> struct.Struct:
+    """Return the layout of ``count`` consecutive rows. Each column is then a slice of one unpacked tuple."""
+    return struct.Struct(">" + fields * count)
+
+
 class Reader(Protocol):
     """Reads a consistent view of the store. Results are copies, and never refer to the memory map."""
 
@@ -93,6 +103,26 @@ class Reader(Protocol):
     def scan_keys(
         self, table: Table, start: bytes = b"", stop: bytes | None = None, *, reverse: bool = False
     ) -> Iterator[bytes]: ...
+
+    def get_slices(
+        self, table: Table, keys: Sequence[bytes], starts: Sequence[int], lengths: Sequence[int]
+    ) -> list[bytes]:
+        """Return ``get_slice`` for each key, start and length. A missing key gives no bytes."""
+        return [self.get_slice(table, *place) or b"" for place in zip(keys, starts, lengths, strict=True)]
+
+    def scan_packed(self, table: Table, start: bytes, stop: bytes, size: int, limit: int) -> list[bytes]:
+        """Return up to ``limit`` rows of ``scan``, each as ``key + value``.
+
+        The list ends silently before a row that is not ``size`` bytes long, or that cannot be read. ``scan``
+        and ``get`` report such damage. No key may be shorter than ``stop``.
+        """
+        rows = []
+        with suppress(StorageError):
+            for key, value in islice(self.scan(table, start, stop), limit):
+                if len(key) + len(value) != size:
+                    break
+                rows.append(key + value)
+        return rows
 
     def floor(self, table: Table, key: bytes) -> tuple[bytes, bytes] | None:
         """Return the row with the greatest key that is <= ``key``."""

@@ -41,7 +41,7 @@ class SourceBatch:
     def __init__(self, topic: str, stored: Slice, rewritten_at: int) -> None:
         self.topic = topic
         self.row = row = stored.row
-        self.rows = stored.joined or (row,)
+        self.rows = tuple(stored.joined) or (row,)
         self.rewritten_at = rewritten_at
         self.columns = decode_batch(stored.data)
         self.size = self.columns.size + _RECORD_OVERHEAD * row.count

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from holdfast.v1 import records_pb2 as holdfast_dot_v1_dot_records__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dholdfast/v1/batch_views.proto\x12\x0bholdfast.v1\x1a\x19holdfast/v1/records.proto\"9\n\x12\x45ncodedBatchesView\x12\x11\n\tchecksums\x18\x03 \x03(\x07\x12\x10\n\x08payloads\x18\x04 \x03(\x0c\";\n\x12\x44\x65\x63odedBatchesView\x12%\n\x07\x62\x61tches\x18\x04 \x03(\x0b\x32\x14.holdfast.v1.Recordsb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dholdfast/v1/batch_views.proto\x12\x0bholdfast.v1\x1a\x19holdfast/v1/records.proto\"i\n\x12\x45ncodedBatchesView\x12.\n\x0c\x63ompressions\x18\x02 \x03(\x0e\x32\x18.holdfast.v1.Compression\x12\x11\n\tchecksums\x18\x03 \x03(\x07\x12\x10\n\x08payloads\x18\x04 \x03(\x0c\";\n\x12\x44\x65\x63odedBatchesView\x12%\n\x07\x62\x61tches\x18\x04 \x03(\x0b\x32\x14.holdfast.v1.Recordsb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,7 +33,7 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'holdfast.v1.batch_views_pb2
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_ENCODEDBATCHESVIEW']._serialized_start=73
-  _globals['_ENCODEDBATCHESVIEW']._serialized_end=130
-  _globals['_DECODEDBATCHESVIEW']._serialized_start=132
-  _globals['_DECODEDBATCHESVIEW']._serialized_end=191
+  _globals['_ENCODEDBATCHESVIEW']._serialized_end=178
+  _globals['_DECODEDBATCHESVIEW']._serialized_start=180
+  _globals['_DECODEDBATCHESVIEW']._serialized_end=239
 # @@protoc_insertion_point(module_scope)

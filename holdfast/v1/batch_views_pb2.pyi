@@ -7,12 +7,14 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class EncodedBatchesView(_message.Message):
-    __slots__ = ("checksums", "payloads")
+    __slots__ = ("compressions", "checksums", "payloads")
+    COMPRESSIONS_FIELD_NUMBER: _ClassVar[int]
     CHECKSUMS_FIELD_NUMBER: _ClassVar[int]
     PAYLOADS_FIELD_NUMBER: _ClassVar[int]
+    compressions: _containers.RepeatedScalarFieldContainer[_records_pb2.Compression]
     checksums: _containers.RepeatedScalarFieldContainer[int]
     payloads: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, checksums: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    def __init__(self, compressions: _Optional[_Iterable[_Union[_records_pb2.Compression, str]]] = ..., checksums: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class DecodedBatchesView(_message.Message):
     __slots__ = ("batches",)

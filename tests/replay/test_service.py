@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
 from holdfast.cluster.commands import encode_op
+from holdfast.cluster.delivery.log import slices
 from holdfast.cluster.results import Completed, Progress, Role
 from holdfast.errors import NoLeaderError, OffsetOutOfRangeError, UnknownPartitionError
 from holdfast.records import encode_batch
@@ -87,6 +90,18 @@ async def test_a_replay_on_a_lagging_replica_reaches_the_end_of_the_log(follower
     messages = await follower.replay()
     assert [record.offset for message in messages for record in message.records] == list(range(10))
     assert not any(message.unconfirmed for message in messages)
+
+
+async def test_a_replay_reads_by_column_after_its_first_long_run(follower: Follower, monkeypatch) -> None:
+    join = Mock(wraps=slices.join_by_column)
+    monkeypatch.setattr(slices, "join_by_column", join)
+    monkeypatch.setattr(slices, "LONG_RUN", 4)
+    for first in range(10, 60, 5):
+        follower._append(asyncio.get_running_loop(), first)
+    # Each message has one slice, so only the replay can tell that a run goes on.
+    follower.service._settings = replace(follower.service._settings, max_rows_per_read=4)
+    assert await follower.offsets() == list(range(60))
+    assert [call.args[1].base_offset for call in join.call_args_list] == [20, 40]
 
 
 async def test_a_replay_goes_on_where_another_replica_stopped(follower: Follower) -> None:

@@ -61,6 +61,7 @@ def test_no_flipped_bit_is_read(fresh_store: Fresh, table: Table, key: bytes, va
                     read()
                 assert (caught.value.table, caught.value.key) == (table, key)
             assert list(r.scan_keys(table)) == [key]
+            assert r.scan_packed(table, key, key + b"\x00", len(key + value), 9) == []
         with pytest.raises(DamagedRowError):
             store.writer().get(table, key)
         store.abort()

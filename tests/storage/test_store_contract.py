@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from itertools import product, takewhile
 from typing import Any
 
 import pytest
@@ -65,6 +66,26 @@ def test_get_slice(store: Store) -> None:
         assert r.get_slice(T, b"k", 0, 0) == b""
         assert r.get_slice(T, b"other", 0, 3) is None
         assert type(r.get_slice(T, b"k", 0, 3)) is bytes
+
+
+@pytest.mark.parametrize("table", [T, Table.JOURNAL])
+@pytest.mark.parametrize("shown", [b"", b"b", b"c", b"y"])
+def test_reads_of_many_rows_agree_with_reads_of_one(store: Store, table: Table, shown: bytes) -> None:
+    fill(store, b"b", b"d", b"f", b"g", table=table)
+    store.writer().put(table, b"e", bytes(range(256)) * 100)
+    store.commit()
+    if shown:
+        store.writer().put(table, shown, b"no")
+        store.show()
+    places = [(key, at, 3) for key in (b"b", b"c", b"e", b"b") for at in (0, 1, 25_598)]
+    with store.read() as r:
+        found = r.get_slices(table, *zip(*places, strict=True))
+        assert found == [r.get_slice(table, *place) or b"" for place in places]
+        assert set(map(type, found)) == {bytes}
+        for start, stop, limit in product([b"a", b"d", b"f", b"x"], [b"d", b"g", b"z"], [0, 1, 9]):
+            packed = [key + value for key, value in r.scan(table, start, stop)][:limit]
+            expected = list(takewhile(lambda row: len(row) == 3, packed))
+            assert r.scan_packed(table, start, stop, 3, limit) == expected
 
 
 @pytest.mark.parametrize("committed", [True, False])

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from itertools import accumulate
+from itertools import accumulate, takewhile
 
 import google_crc32c
 
 from holdfast.codec.wire_format import varint
+from holdfast.common.redrives import MARK
 from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
 from holdfast.v1 import batch_views_pb2, records_pb2
@@ -34,6 +35,14 @@ def can_join(batch: bytes) -> bool:
     )
 
 
+def joinable_start(batches: list[bytes]) -> list[bytes]:
+    """Return the checked batches before the first that cannot be joined, or may hold a redriven copy."""
+    found = list(takewhile(can_join, batches))
+    if MARK in b"".join(found):
+        return list(takewhile(lambda batch: MARK not in batch, found))
+    return found
+
+
 def matches_checksum(batch: bytes) -> bool:
     """Tell whether a batch has the checksum that its producer computed."""
     envelope = records_pb2.RecordBatch.FromString(batch)
@@ -47,13 +56,40 @@ def join_batches(batches: Sequence[bytes]) -> bytes:
         CorruptBatchError: a batch does not have the checksum that its producer computed.
     """
     wire = b"".join(batches)
+    return _realigned(_concatenated(batch_views_pb2.EncodedBatchesView.FromString(wire)), wire)
+
+
+def join_singles(batches: Sequence[bytes], times_us: Sequence[int]) -> bytes | None:
+    """Join small, checked batches of one record each, whose event times are known, without a look at each.
+
+    Returns:
+        None if a batch is compressed, or may hold a redriven copy.
+
+    Raises:
+        CorruptBatchError: as ``join_batches``.
+    """
+    wire = b"".join(batches)
     encoded = batch_views_pb2.EncodedBatchesView.FromString(wire)
+    if encoded.compressions or MARK in wire:
+        return None
+    joined = _concatenated(encoded)
+    if not {len(joined.keys), len(joined.headers)} <= {0, len(batches)}:
+        return _realigned(joined, wire)
+    for index, entry in enumerate(joined.headers[:]):
+        entry.index = index
+    return encode_records(joined, times_us)
+
+
+def _concatenated(encoded: batch_views_pb2.EncodedBatchesView) -> records_pb2.Records:
+    """Check the checksums of batches, and append their columns, as parsing concatenated messages does."""
     payloads = encoded.payloads[:]
     if list(map(google_crc32c.value, payloads)) != encoded.checksums[:]:
         raise CorruptBatchError("the CRC-32C of a stored batch does not match")
-    # Parsing concatenated messages appends their columns. The rest of this function realigns the columns that
-    # some batches leave out.
-    joined = records_pb2.Records.FromString(b"".join(payloads))
+    return records_pb2.Records.FromString(b"".join(payloads))
+
+
+def _realigned(joined: records_pb2.Records, wire: bytes) -> bytes:
+    """Realign the columns that some of the batches in ``wire`` leave out, and serialise the records."""
     parts = batch_views_pb2.DecodedBatchesView.FromString(wire).batches[:]
     count = len(joined.values)
     if 0 < len(joined.keys) < count:

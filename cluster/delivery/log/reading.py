@@ -66,6 +66,7 @@ def read_step(
     window: TimeWindow | None = None,
     with_blanks: bool = False,
     joins: bool = False,
+    in_long_run: bool = False,
     stops_at_gap: bool = False,
 ) -> Step | None:
     """Read the next batches from ``offset`` on; return None if the partition does not exist.
@@ -80,6 +81,7 @@ def read_step(
         max_rows: bound on index rows looked at.
         with_blanks: give a batch that has lost records as it is stored, with blank records in their place.
         joins: give consecutive small batches as one slice.
+        in_long_run: the last step had a slice that ``is_long_run``. This affects only the speed of joins.
         stops_at_gap: end the step before a gap of the archive, and raise ``GapError`` at the gap.
 
     Raises:
@@ -139,6 +141,7 @@ def read_step(
                 max_rows=max_rows - step.rows + 1,
                 window=window,
                 with_blanks=with_blanks,
+                in_long_run=step.slices[-1].is_long_run if step.slices else in_long_run,
             )
         if item.joined:
             step.rows += len(item.joined) - 1

@@ -2,6 +2,9 @@
 
 Most of a reader's work is done once for each batch, in the broker and in the client. A joined slice holds an
 ordinary batch, so readers treat records that were published one at a time like those of one large batch.
+
+This module joins row by row, which works for all rows. ``column_reads.py`` is a second, faster path for long
+runs of usual rows. ``join_following`` chooses between the two.
 """
 
 from __future__ import annotations
@@ -13,7 +16,14 @@ from itertools import islice, takewhile
 
 import msgspec
 
-from holdfast.cluster.delivery.log.joined_batches import SMALL_BYTES, can_join, join_batches, matches_checksum
+from holdfast.cluster.delivery.log.column_reads import join_by_column
+from holdfast.cluster.delivery.log.joined_batches import (
+    SMALL_BYTES,
+    can_join,
+    join_batches,
+    joinable_start,
+    matches_checksum,
+)
 from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import CorruptBatchError
@@ -22,6 +32,7 @@ from holdfast.storage import archive, bits, partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.index_columns import IndexColumns
 from holdfast.storage.port import Reader
 from holdfast.v1 import records_pb2
 
@@ -29,6 +40,8 @@ from holdfast.v1 import records_pb2
 MAX_JOINED_RECORDS, MAX_JOINED_BYTES = 512, 256 << 10
 #: Filling a longer hole with blank records would cost more than beginning another slice.
 _MAX_FILLED_HOLE = 64
+#: A join of this many rows is a long run. After shorter ones, a read by column would save nothing.
+LONG_RUN = 256
 
 
 class Slice(msgspec.Struct, frozen=True, gc=False):
@@ -43,7 +56,7 @@ class Slice(msgspec.Struct, frozen=True, gc=False):
     last: int  # This offset is included.
     data: bytes
     #: The rows of the batches that were joined; empty if the slice is of one batch.
-    joined: Sequence[IndexRow] = ()
+    joined: Sequence[IndexRow] | IndexColumns = ()
 
     @property
     def records(self) -> int:
@@ -60,10 +73,17 @@ class Slice(msgspec.Struct, frozen=True, gc=False):
         """Tell whether all records of ``data`` were asked for."""
         return self.records == self.row.count
 
+    @property
+    def is_long_run(self) -> bool:
+        """Tell whether many batches were joined without a hole, so that more of them probably follow."""
+        return len(self.joined) >= LONG_RUN and not self.row.removed
+
     def append_deltas_us(self) -> list[int]:
         """Return how long after ``row.append_time_us`` each record was appended; empty unless joined."""
         base_us = self.row.append_time_us
         if len(self.joined) == self.row.count:
+            if isinstance(self.joined, IndexColumns):
+                return [time_us - base_us for time_us in self.joined.append_times_us]
             return [row.append_time_us - base_us for row in self.joined]
         return [row.append_time_us - base_us for row in self.joined for _ in range(row.count)]
 
@@ -112,19 +132,25 @@ def join_following(
     max_rows: int = MAX_JOINED_RECORDS,
     window: TimeWindow | None = None,
     with_blanks: bool = False,
+    in_long_run: bool = False,
 ) -> Slice:
     """Join a small batch with the small batches that follow it below offset ``stop``, or else return it.
 
     The join ends before whatever needs a decision of the reader: removed records, redriven copies, a batch
     outside the window, and damage. The reader meets those one batch at a time. The limits include ``start``.
     With ``with_blanks`` the join fills short holes with blank records, and marks these in ``row.removed``.
+
+    With ``in_long_run``, the path by column is tried first. That path reads all rows at once, which is wasted
+    work if the run ends early. So readers set the flag only after a slice that ``is_long_run``.
     """
     head, data = start.row, start.data
     end, stop = head.next_offset, min(stop, head.base_offset + MAX_JOINED_RECORDS)
     if end >= stop or not can_join(data) or head.removed or MARK in data or not start.is_whole:
         return start
-    rows, batches = [head], [data]
     max_bytes, max_hole = min(max_bytes, MAX_JOINED_BYTES), _MAX_FILLED_HOLE if with_blanks else 0
+    if in_long_run and (run := join_by_column(reader, head, stop, max_bytes, max_rows, window)):
+        return Slice(run.row, head.base_offset, run.row.next_offset - 1, run.data, run.rows)
+    rows, batches = [head], [data]
     following = islice(_small_rows(reader, head, stop, max_bytes, max_hole, window), max_rows - 1)
     # Only a batch's bytes show whether it can be joined. Read few batches at first, so that little is wasted
     # if the join ends early.
@@ -185,9 +211,7 @@ def _small_rows(
 def _read_joinable(reader: Reader, rows: list[IndexRow]) -> list[bytes]:
     """Return a batch for each row, up to the first that cannot be joined. A hole gets blank records."""
     stored = [row for row in rows if row.length]
-    found = list(takewhile(can_join, partitions.read_intact(reader, stored)))
-    if MARK in b"".join(found):
-        found = list(takewhile(lambda batch: MARK not in batch, found))
+    found = joinable_start(partitions.read_intact(reader, stored))
     if len(stored) == len(rows):
         return found
     unused = iter(found)

@@ -81,6 +81,7 @@ class _Cursor:
     pending: bool = True
     #: If true, the replay has reached its end in this partition, and reads no more even with ``follow=True``.
     done: bool = False
+    in_long_run: bool = False  # The next step gets this argument of ``read_step``.
 
     @property
     def key(self) -> tuple[int, int]:
@@ -465,12 +466,14 @@ class _Reading:
             stops_at_gap=True,
             with_blanks=self._request.skips_blanks or (self._request.skips_removed and self._decoder is None),
             joins=self._request.joins or self._decoder is not None,
+            in_long_run=cursor.in_long_run,
         )
         if step is None:
             raise topic_deleted(cursor.ref)
         if step.start_offset > cursor.offset and not self._finished(cursor):
             raise out_of_range(cursor.ref, cursor.offset, step.start_offset, step.end_offset)
         cursor.log_end = step.end_offset
+        cursor.in_long_run = any(item.is_long_run for item in step.slices)
         used = step.bytes
         if self._decoder is None:
             parts, _ = batches_field(cursor.ref.topic, step.slices)

@@ -11,38 +11,19 @@ from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.joined_batches import can_join, join_batches
 from holdfast.cluster.delivery.log.merging import MergedLog, Span
-from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
+from holdfast.cluster.delivery.log.reading import read_step
 from holdfast.cluster.delivery.log.slices import MAX_JOINED_BYTES, MAX_JOINED_RECORDS
 from holdfast.cluster.routing.router import Router
-from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import CorruptBatchError
-from holdfast.records import Compression, check_batch, decode_batch, encode_batch
+from holdfast.records import Compression, check_batch, encode_batch
 from holdfast.rpc.services.consume.delivery_wire import batches_field
 from holdfast.storage import journal, partitions
-from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
 from tests.support.routing_kit import Routed, record, set_route
 
-REF = PartitionRef("t", 1, 0)
-UNLIMITED = {"stop": None, "max_bytes": 1 << 30, "max_records": 1 << 30, "max_rows": 1 << 30}
-
-
-def random_batch(rng, variety):
-    """Return a batch; each of its traits is unusual with the probability ``variety``."""
-
-    def either(usual, *others):
-        return rng.choice(others) if rng.random() < variety else usual
-
-    records = range(either(1, 2, 3, 16, 17))
-    return encode_batch(
-        [rng.randbytes(either(9, 0, 0, 110, 120, 300, 4_080)) for _ in records],
-        [either(b"k", b"") for _ in records],
-        [either(rng.randrange(100), 0, -(1 << 63), (1 << 63) - 1) for _ in records],
-        [either([("a", b"%d" % n)], (), (), [("", b""), ("a", b"")], [("b", MARK)]) for n in records],
-        either(Compression.NONE, Compression.NONE, Compression.ZSTD),
-    )
+from .joining_kit import REF, UNLIMITED, append_of, fields, random_batch, read
 
 
 def random_log(rng):
@@ -50,49 +31,13 @@ def random_log(rng):
     log, variety = Routed("t"), rng.choice([0.02, 0.1, 0.4])
     for _ in range(60):
         data = random_batch(rng, variety)
-        facts, op = check_batch(data), log_pb2.AppendOp(topic_id=1)
-        op.batches.add(
-            count=facts.count,
-            length=len(data),
-            min_timestamp_us=facts.min_timestamp_us,
-            max_timestamp_us=facts.max_timestamp_us,
-        )
         log.time_us += rng.randrange(3)
-        log.do(encode_op(log_pb2.Op(append=op), [data]))
+        log.do(append_of(data))
     draft = RewriteDraft()
     for row in list(partitions.index_scan(log.w, 1, 0, 0))[rng.randrange(20) :: 20]:
         draft.remove(log.w, row, [row.base_offset])
     log.do(encode_op(draft.op, draft.batches))
     return log
-
-
-def fields(batch, at):
-    return batch.keys[at], batch.values[at], batch.timestamps_us[at], batch.headers[at]
-
-
-def read(reader, offset, **options):
-    """Return the records from an offset on, and last the damaged row that ended the read."""
-    found = []
-    while True:
-        try:
-            step = read_step(reader, REF, offset, **options)
-        except DamagedRowError as error:
-            return [*found, (error.table, error.key)]
-        assert step.rows <= options["max_rows"]
-        assert step.records <= options["max_records"]
-        for item in step.slices:
-            batch, base = decode_batch(item.data), item.row.base_offset
-            deltas = item.append_deltas_us() or [0] * batch.count
-            assert not (item.joined and MARK in item.data), "groups judge redriven copies by their own rows"
-            for at in range(item.first - base, item.last + 1 - base):
-                if item.row.is_removed(base + at):
-                    assert options["with_blanks"]
-                    assert not any((batch.keys[at], batch.values[at], batch.headers[at]))
-                    continue
-                found.append((base + at, item.row.append_time_us + deltas[at], *fields(batch, at)))
-        if step.finished or step.next_offset == offset:
-            return found
-        offset = step.next_offset
 
 
 @pytest.mark.parametrize("seed", range(24))
