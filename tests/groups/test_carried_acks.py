@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,8 +11,9 @@ from holdfast.cluster.commands import check_op
 from holdfast.cluster.delivery.group.settle_handler import SettleHandler
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import LATEST
+from holdfast.cluster.state import reshape
 from holdfast.common.feature_levels import STORED_LEASES
-from holdfast.errors import HoldfastError, InvalidArgumentError, StorageFullError
+from holdfast.errors import HoldfastError, InvalidArgumentError, LimitExceededError, StorageFullError
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.consume import receive_call
 from tests.support.sim_callers import ReceiveStage
@@ -300,3 +302,51 @@ def test_max_lease_counts_from_each_response(scene):
     scene.receive(wait=1)
     assert ("4", 2) in values(scene.last)
     assert scene.lag == 5
+
+
+def sizes(scene, records, calls):
+    """Return the number of records in each response to a lone caller."""
+
+    async def call(bus):
+        found, acks = [], []
+        for _ in range(calls):
+            acks = [each.token for each in await bus.receive("g", records, acks=acks)]
+            found.append(len(acks))
+        return found
+
+    return scene.do(call)
+
+
+def test_a_caller_of_few_keys_gets_full_responses(scene):
+    """A caller that handles a response in parallel needs as long for one record as for four."""
+    scene.begin(" ".join(f"{key}{number}" for number in range(60) for key in "abcde"))
+    assert sum(sizes(scene, 4, 40)) >= 0.95 * 4 * 40
+
+
+@pytest.mark.parametrize("limit", [{"tenant_concurrency": 4, "fair_by": "key"}, {"max_unacked": 4}])
+def test_the_acked_records_take_nothing_from_the_limits_of_the_next_response(scene, limit):
+    scene.begin(" ".join(f"a{number}" for number in range(24)), "none", **limit)
+    assert sizes(scene, 4, 6) == [4] * 6
+
+
+@pytest.mark.parametrize("limit", ["max_members_per_group", "max_members"])
+def test_a_group_with_room_for_one_member_serves_one_caller(scene, monkeypatch, limit):
+    check, only_one = reshape._check_members, {limit: 1}
+    if limit == "max_members_per_group":
+        scene.configure(**only_one)
+
+    def check_lower_limit(context, op):
+        check(SimpleNamespace(w=context.w, limits=replace(context.limits, **only_one)), op)
+
+    monkeypatch.setattr(reshape, "_check_members", check_lower_limit)
+    scene.fill(10)
+    assert sizes(scene, 1, 9) == [1] * 9
+    with pytest.raises(LimitExceededError):
+        scene.receive()
+
+
+def test_the_call_for_which_the_last_allowed_receiver_joins_is_not_refused(scene, monkeypatch):
+    scene.configure(max_receivers_per_group=2)
+    scene.fill(2)
+    monkeypatch.setattr(receive_call, "OverloadedError", InvalidArgumentError)
+    assert [list(scene.receive(1)) for _ in range(2)] == [["0"], ["1"]]

@@ -29,6 +29,7 @@ from holdfast.errors import (
     HistoryChangedError,
     HoldfastError,
     LeaseExpiredError,
+    LimitExceededError,
     NoLeaderError,
     UnavailableError,
 )
@@ -48,6 +49,8 @@ _OTHER_HISTORY = "the token is from before the cluster was restored or recovered
 _NAME = "_receiver-"
 #: Receivers with waiting calls send a heartbeat this often, in seconds. The shortest ack timeout is 5 s.
 PULSE_S = 1.0
+#: After a response that lacked the keys of its own acks, this many calls wait for their acks first.
+_WAITING_CALLS = 32
 
 
 class Receivers:
@@ -83,6 +86,10 @@ class Receivers:
         self._warned_fields: set[str] = set()
         #: The warnings of repeated records, and the definition for which they were made.
         self._repeats: tuple[Definition, RepeatWarnings] | None = None
+        #: This many further calls take records only after their acks are durable.
+        self._calls_to_wait = 0
+        #: If true, a limit on members has refused a receiver. Calls then wait for one that is finishing.
+        self._is_at_member_limit = False
         self._calls = 0
         self._used_at = self._loop.time()
         self._timer: asyncio.TimerHandle | None = None
@@ -144,13 +151,15 @@ class Receivers:
             until: the time at which a scan ends.
             acks: the records are returned only if these acks become durable too.
         """
+        wanted, read = request.max_records or 1, partial(self._read, access)
         for member, receiver in list(self._receivers.items()):
             if not receiver.idle:
                 continue
-            fetched = await receiver.take(
-                request.max_records or 1, partial(self._read, access), self._repaired, self._host.pacer, until
-            )
+            fetched = await receiver.take(wanted, read, self._repaired, self._host.pacer, until)
             if fetched is not None:
+                if acks is not None and fetched.records < wanted and self._awaits_keys:
+                    # With few keys, each response would have only the keys that the previous one lacked.
+                    self._calls_to_wait = _WAITING_CALLS
                 # Move this receiver to the end, so that the other receivers' partitions come first next time.
                 if self._receivers.get(member) is receiver:
                     self._receivers[member] = self._receivers.pop(member)
@@ -158,6 +167,11 @@ class Receivers:
                     request.request_id, *self._answer(receiver.session, fetched), acks
                 )
         return None
+
+    @property
+    def _awaits_keys(self) -> bool:
+        """Tell whether a fetch has left out records because the acks of their keys are not durable yet."""
+        return any(partition.flow.unstored.is_awaited for partition in self._state.partitions)
 
     def _read(self, access: MemberAccess, session: Session) -> Fetched | None:
         self._host.look()
@@ -266,6 +280,9 @@ class Receivers:
         """
         if self._host.ended is not None or self._host.transfers:
             return None
+        if self._calls_to_wait:
+            self._calls_to_wait -= 1
+            return None
         self._host.look()
         group = self._host.live.groups.get(self.name)
         # A second receiver would split a caller's ordered partitions. For a slow caller, that receiver would
@@ -343,7 +360,7 @@ class Receivers:
 
     @property
     def is_ready(self) -> bool:
-        """Tell whether the receivers have their partitions, and have looked; an empty response needs that."""
+        """Tell whether the receivers have their partitions and room, which an empty response needs."""
         sessions = [each.session for each in self._receivers.values()]
         if not sessions or not all(each.welcomed and not each.assignment_due for each in sessions):
             return False
@@ -354,7 +371,8 @@ class Receivers:
     def _awaits_room(self) -> bool:
         """Tell whether all allowed receivers are busy, but one will be free as soon as the log answers."""
         receivers = self._receivers.values()
-        if len(receivers) < self._settings.max_receivers_per_group or any(each.idle for each in receivers):
+        may_grow = len(receivers) < self._settings.max_receivers_per_group and not self._is_at_member_limit
+        if may_grow or any(each.idle for each in receivers):
             return False
         return any(each.is_finishing for each in receivers)
 
@@ -381,9 +399,12 @@ class Receivers:
             if receiver.session.ended is not None:
                 del self._receivers[member]
                 receiver.leave()
+                if isinstance(receiver.session.ended, LimitExceededError) and not self._is_at_member_limit:
+                    # This may have been a caller's second receiver. A call that needs one is refused again.
+                    self._is_at_member_limit = True
                 # Raise nothing if the group was only rebuilt, as after a change of its filter. A new receiver
                 # then joins it.
-                if not (receiver.session.welcomed and type(receiver.session.ended) is UnavailableError):
+                elif not (receiver.session.welcomed and type(receiver.session.ended) is UnavailableError):
                     raise receiver.why_ended()
         welcomed = [receiver for receiver in self._receivers.values() if receiver.session.welcomed]
         most = self._settings.max_receivers_per_group
@@ -394,12 +415,13 @@ class Receivers:
             if state.owned:
                 # Each partition has one owner, so receivers beyond the number of partitions would be idle.
                 most = min(most, len(state.partitions.by_key) or 1)
-        if len(welcomed) < len(self._receivers) or any(receiver.idle for receiver in welcomed):
+        if len(welcomed) < len(self._receivers) or any(each.idle for each in welcomed) or self._awaits_room:
             return False
         if len(self._receivers) < most:
             free = (name for name in map(self._member, range(1, most + 1)) if name not in self._receivers)
             self._join(next(free), request)
-        return len(self._receivers) >= self._settings.max_receivers_per_group and not self._awaits_room
+            return False
+        return len(self._receivers) >= self._settings.max_receivers_per_group
 
     def _check(self, request: bus_pb2.ReceiveRequest) -> None:
         """Check that the group's definition fits a call, and warn once of each option that is overruled.
