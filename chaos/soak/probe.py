@@ -18,6 +18,7 @@ from holdfast.chaos import proc
 from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import InternalError
+from holdfast.storage.definitions import Kind
 from holdfast.storage.port import Table
 
 MB = 1e6
@@ -114,10 +115,16 @@ def _tables(broker: BrokerProcess) -> tuple[int, int, dict[str, int]]:
                 stat = txn.stat(handle)
                 rows[table.value] = stat["entries"]
                 pages += _pages(stat)
+            # The trail keeps each change for 90 days, within a bound of its own, so its rows must pile up.
+            rows[Table.DEFINITIONS.value] -= _count_changes(txn.cursor(handles[Table.DEFINITIONS]))
             extent = environment.info()["last_pgno"] + 1
     finally:
         environment.close()
     return disk, max(0, extent - pages), rows
+
+
+def _count_changes(definitions: lmdb.Cursor) -> int:
+    return sum(key[0] == Kind.CHANGE for key in definitions.iternext(values=False))
 
 
 def _pages(stat: Mapping[str, Any]) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -43,6 +44,21 @@ def slope(points: Sequence[Point]) -> float:
     if spread == 0:
         return 0.0
     return sum((t - mean_t) * (v - mean_v) for t, v in points) / spread
+
+
+def troughs(points: Sequence[Point], window_s: float) -> list[Point]:
+    """Replace each value by the lowest one of the last ``window_s`` seconds.
+
+    A line through a sawtooth rises or falls with the phase in which the run ends. Only a leak lifts its troughs.
+    """
+    window: deque[Point] = deque()
+    found = []
+    for point in points:
+        window.append(point)
+        while window[0][0] < point[0] - window_s:
+            window.popleft()
+        found.append((point[0], min(value for _, value in window)))
+    return found
 
 
 def judge(

@@ -11,7 +11,7 @@ from holdfast.chaos.drills.curves import Curve, Mark, Point
 from holdfast.chaos.soak.plot import panel
 from holdfast.chaos.soak.probe import MB, NodeSample
 from holdfast.chaos.soak.returns import Return
-from holdfast.chaos.soak.slope import Trend, judge
+from holdfast.chaos.soak.slope import Trend, judge, troughs
 from holdfast.storage.port import Table
 
 #: The data file never shrinks, and freed pages wait for the oldest reader: it grows by what is published
@@ -23,6 +23,9 @@ _TABLES = tuple(table.value for table in Table if table is not Table.META)
 _OF_THE_LOG = ("journal", "index", "refs")
 #: These tables remember the latest 1,000 deleted topics and 1,024 moves of groups. Only further rows count.
 _REMEMBERED_ROWS = {"topics": 1000, "cursors": 1024}
+#: Brokers keep their log from one backup to the next, so their data and memory are sawtooths. One tooth lasts
+#: at most this long, also on a busy machine.
+_BACKUP_CYCLE_S = 240.0
 #: How far each count of a broker may rise. The series of deleted names stay for two minutes, so their number
 #: follows the speed of the machine.
 _COUNT_ALLOWANCES = {"threads": 8, "descriptors": 8, "metric series": 2000}
@@ -71,12 +74,15 @@ class Watch:
         for node in self.steady:
             for name, allowance in _COUNT_ALLOWANCES.items():
                 found[f"{node} {name}"] = judge(self.count(node, name), allowance=allowance)
-            found[f"{node} memory"] = judge(self.rss_mb(node))
-            found[f"{node} data"] = judge([(t, s.used / MB) for t, s in self.nodes[node]])
+            found[f"{node} memory"] = judge(troughs(self.rss_mb(node), _BACKUP_CYCLE_S))
+            data = [(t, s.used / MB) for t, s in self.nodes[node]]
+            found[f"{node} data"] = judge(troughs(data, _BACKUP_CYCLE_S))
             found[f"{node} disk"] = judge(self.disk_mb(node), allowance=DISK_ALLOWANCE_MB)
             for table in _TABLES:
                 rows = [(t, max(n, _REMEMBERED_ROWS.get(table, 0))) for t, n in self.rows(node, table)]
-                found[f"{node} rows of {table}"] = judge(rows, share=0.1, allowance=500)
+                found[f"{node} rows of {table}"] = judge(
+                    troughs(rows, _BACKUP_CYCLE_S), share=0.1, allowance=500
+                )
         return found
 
     def save(self, path: Path) -> None:

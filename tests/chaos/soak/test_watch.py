@@ -2,6 +2,7 @@
 
 import json
 import weakref
+from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -40,6 +41,16 @@ def test_the_names_of_deleted_topics_may_pile_up_only_to_their_limit() -> None:
         for at, sample in samples:
             sample.rows["topics"] = int(at / 2)
     assert not_flat(seen) == []
+
+
+def test_the_log_that_brokers_keep_between_backups_is_no_leak_and_hides_none() -> None:
+    for growing, named in (("", []), ("data", ["n1 data", "n2 data"])):
+        seen = watch(growing)
+        for node, samples in seen.nodes.items():
+            seen.nodes[node] = [
+                (at, replace(it, used=it.used + int(at % 200) * 300_000)) for at, it in samples
+            ]
+        assert not_flat(seen) == named
 
 
 def test_every_table_of_the_state_is_watched() -> None:
