@@ -350,3 +350,31 @@ def test_the_call_for_which_the_last_allowed_receiver_joins_is_not_refused(scene
     scene.fill(2)
     monkeypatch.setattr(receive_call, "OverloadedError", InvalidArgumentError)
     assert [list(scene.receive(1)) for _ in range(2)] == [["0"], ["1"]]
+
+
+# -- what an operator sees -----------------------------------------------------------------
+
+
+@pytest.mark.parametrize("ordering", ["key", "none"])
+def test_the_second_receiver_of_a_busy_caller_is_no_free_slot(scene, ordering):
+    scene.fill(30, ordering)
+    held = scene.warm_up()
+    found = scene.do(lambda bus: bus.diagnose_group("g"))
+    assert (found.bottleneck, found.busy, found.handlers) == ("workers", 1, 1)
+    scene.settle(*held.values())
+    assert scene.do(lambda bus: bus.diagnose_group("g")).bottleneck == "resting"
+
+
+def test_a_call_that_waits_for_a_key_is_a_free_slot(scene):
+    scene.begin("a1 a2 a3 a4 a5 a6")
+    scene.warm_up()
+
+    async def diagnose_while_a_call_waits(bus):
+        call = asyncio.ensure_future(bus.receive("g", wait=2))
+        await asyncio.sleep(1)
+        found = await bus.diagnose_group("g")
+        assert not await call
+        return found
+
+    found = scene.do(diagnose_while_a_call_waits)
+    assert (found.bottleneck, found.busy, found.handlers) == ("key", 1, 2)

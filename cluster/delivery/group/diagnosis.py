@@ -250,7 +250,7 @@ def _judge_shared(
 
 def _are_busy(found: groups_pb2.Diagnosis) -> bool:
     """Tell whether all handlers work, but for those that are between two records."""
-    return 4 * found.busy >= 3 * found.handlers
+    return 4 * found.busy >= 3 * found.handlers > 0
 
 
 # -- what records wait for ----------------------------------------------------

@@ -42,6 +42,9 @@ def workload_of(holders: Iterable[Holder], flows: Iterable[Flow], *, at_most_onc
                 behind[holder.lender or holder] += shared.get(queue_id, 0)
     in_flight = handlers = busy = 0
     for holder in holders:
+        # A receiver stands for a handler only while a call of Receive asks for records or holds them.
+        if holder.settles_whole and not holder.in_flight and holder.credits <= 0:
+            continue
         in_flight += holder.in_flight
         handlers += holder.concurrency
         if at_most_once:
