@@ -49,7 +49,7 @@ def slope(points: Sequence[Point]) -> float:
 def troughs(points: Sequence[Point], window_s: float) -> list[Point]:
     """Replace each value by the lowest one of the last ``window_s`` seconds.
 
-    A line through a sawtooth rises or falls with the phase in which the run ends. Only a leak lifts its troughs.
+    A line through a sawtooth rises or falls with the phase of the run's end. Only a leak lifts the troughs.
     """
     window: deque[Point] = deque()
     found = []
