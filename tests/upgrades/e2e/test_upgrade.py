@@ -55,6 +55,12 @@ class Clients:
             for name, env in (("old", released.environment(released_tree)), ("new", {}))
         }
 
+    def wait_until_publishing(self) -> None:
+        """Wait for both programs, because an upgrade on a busy machine can end before they start."""
+        for name, process in self._processes.items():
+            assert process.stdout is not None
+            assert process.stdout.readline() == "publishing\n", f"the {name} client failed"
+
     def finish(self) -> dict[str, int]:
         """Stop publishing, and wait until everything has been handled; records published, by name."""
         for process in self._processes.values():
@@ -78,6 +84,7 @@ class Clients:
 def clients(cluster: LocalCluster, released_tree: Path) -> Iterator[Clients]:
     running = Clients(cluster.endpoints, released_tree)
     try:
+        running.wait_until_publishing()
         yield running
     finally:
         running.end()

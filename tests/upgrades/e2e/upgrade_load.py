@@ -2,6 +2,7 @@
 
 usage: upgrade_load.py ENDPOINTS NAME
 
+The first line of the output says that publishing begins.
 Until standard input ends, records are published and two groups handle them in transactions. Some of their
 handlers fail, and one group is sent back all the time. The topic ``shared`` is published to by the programs
 of all releases, and read by one group of plain subscribers of all releases, which write what they have seen
@@ -65,6 +66,7 @@ async def main(endpoints: str, name: str) -> None:
         handling = asyncio.create_task(bus.run(signals=False))
         seeking = asyncio.create_task(seek(bus, f"{name}.sent-back", orders))
         reading = asyncio.create_task(read_shared(bus))
+        print("publishing", flush=True)
         published = await publish(bus, name, orders)
         seeking.cancel()
         await asyncio.gather(seeking, return_exceptions=True)
