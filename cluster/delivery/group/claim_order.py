@@ -1,13 +1,13 @@
 """Keeps the claims of a returning member from overtaking earlier records of their key or partition.
 
-A *follower* is a claimed record behind another claimed record of its key or partition. If the earlier record
-is handled again, the follower has to be handled again too. So the member may neither keep it, nor acknowledge
-it without a call when it comes again.
+A *follower* is a claimed record behind another record of its key or partition. If the earlier record is
+handled again, the follower has to be handled again too. So the member may neither keep it, nor acknowledge it
+without a call when it comes again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
@@ -20,6 +20,7 @@ from holdfast.common.offset_runs import Range, count, ranges_from
 from holdfast.storage import partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 
 #: The leader reads the keys of at most this many claims in a partition, and assumes that each further claim
@@ -48,6 +49,7 @@ def keep_in_order(
         return kept
     clipped = ((max(first, state.start_offset), min(end, state.next_offset)) for first, end in claimed)
     claimed = [(first, end) for first, end in clipped if first < end]
+    session.forgets_late_acks |= _has_lost_behind_unclaimed(cache, reader, flow, state, claimed, kept)
     unsettled = count(each for first, end in claimed for each in flow.window.open_ranges(first, end))
     if count(claimed) < 2 or (unsettled <= count(kept) and resent_below <= claimed[0][0]):
         return kept
@@ -61,11 +63,10 @@ def keep_in_order(
     # For each key queue seen so far, this says whether the member may keep its next claim in that queue.
     is_whole: dict[int, bool] = {}
     still_kept: list[int] = []
-    offsets = (offset for first, end in claimed for offset in range(first, end))
-    for offset in islice(offsets, _MOST_CLAIMS):
+    for offset in islice(_offsets(claimed), _MOST_CLAIMS):
         if offset in flow.window and has_settled_itself:
             continue
-        queue_id = _queue_of(cache, reader, flow, offset) if isinstance(flow, KeyedFlow) else WHOLE
+        queue_id = _queue_of(cache, reader, flow, offset)
         is_kept = flow.is_with(holder, offset) and is_whole.get(queue_id, True)
         is_lost = not is_kept and offset not in flow.window
         if is_kept:
@@ -74,11 +75,40 @@ def keep_in_order(
         if queue_id:
             is_whole[queue_id] = is_whole.get(queue_id, True) and not is_lost and offset >= resent_below
     session.forgets_late_acks |= count(claimed) > _MOST_CLAIMS
-    flow.release({offset for first, end in kept for offset in range(first, end)} - set(still_kept), holder)
+    flow.release(set(_offsets(kept)) - set(still_kept), holder)
     return ranges_from(still_kept)
 
 
+def _has_lost_behind_unclaimed(
+    cache: BatchCache,
+    reader: Reader,
+    flow: Flow,
+    state: PartitionState,
+    claimed: Sequence[Range],
+    kept: Sequence[Range],
+) -> bool:
+    """Tell whether a lost claim follows an unsettled record that is not claimed, as after a refused ack."""
+    unsettled = (each for first, end in claimed for each in flow.window.open_ranges(first, end))
+    claims = set(islice(_offsets(unsettled), _MOST_CLAIMS))
+    if not (lost := claims.difference(_offsets(kept))):
+        return False
+    unclaimed_queues: set[int] = set()
+    for read, offset in enumerate(_offsets(flow.window.open_ranges(state.start_offset, max(lost) + 1))):
+        queue_id = _queue_of(cache, reader, flow, offset)
+        if read == _MOST_CLAIMS or (offset in lost and queue_id in unclaimed_queues):
+            return True
+        if queue_id and offset not in claims:
+            unclaimed_queues.add(queue_id)
+    return False
+
+
+def _offsets(ranges: Iterable[Range]) -> Iterator[int]:
+    return (offset for first, end in ranges for offset in range(first, end))
+
+
 def _queue_of(cache: BatchCache, reader: Reader, flow: Flow, offset: int) -> int:
+    if not isinstance(flow, KeyedFlow):
+        return WHOLE
     try:
         columns = cache.at(reader, *flow.key, offset)
     except (NotLoadedError, DamagedRowError):
