@@ -49,7 +49,9 @@ def keep_in_order(
         return kept
     clipped = ((max(first, state.start_offset), min(end, state.next_offset)) for first, end in claimed)
     claimed = [(first, end) for first, end in clipped if first < end]
-    session.forgets_late_acks |= _has_lost_behind_unclaimed(cache, reader, flow, state, claimed, kept)
+    # A member that has forgotten no late ack acknowledges the earlier records without a call too.
+    if session.earlier is None or session.earlier.assignments > 1:
+        session.forgets_late_acks |= _has_lost_behind_unclaimed(cache, reader, flow, state, claimed, kept)
     unsettled = count(each for first, end in claimed for each in flow.window.open_ranges(first, end))
     if count(claimed) < 2 or (unsettled <= count(kept) and resent_below <= claimed[0][0]):
         return kept

@@ -85,6 +85,7 @@ class Notifications:
     def _assignment(self, session: Session) -> bus_pb2.SubscribeResponse:
         """Build a member's assignment, and queue a notice for each of its partitions that is paused."""
         state = self._state
+        session.assignments += 1
         session.assignment_due, session.forgets_late_acks = session.forgets_late_acks, False
         state.keep(session, keeps=session.hello.lets_go)
         mine = list(state.partitions_of(session))

@@ -40,6 +40,7 @@ class Session:
         assignment_due: the member's partitions have changed since its last Assignment.
         forgets_late_acks: the next Assignment is sent twice. If a record comes again whose ack was too late,
             a member acks it without a call. An Assignment that follows no Welcome makes it forget such acks.
+        assignments: how many Assignments this stream has been sent.
         has_lost_run: the leases of several records of one key have timed out together.
         overrun: the records that the member has held for ``max_lease``. Their calls may still hang there.
         earlier: the member's previous stream, until it is decided which of its leases carry over.
@@ -79,7 +80,7 @@ class Session:
         self.paused = self.breaker_is_open = False
         self.leaving = False
         self.welcomed = False
-        self.unsettled = 0
+        self.unsettled = self.assignments = 0
         self.assignment_due = self.forgets_late_acks = self.has_lost_run = False
         self.overrun: set[tuple[Flow, int]] = set()
         self.earlier: Session | None = None

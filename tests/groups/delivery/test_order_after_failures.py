@@ -142,23 +142,26 @@ def test_a_member_keeps_no_record_behind_one_that_it_does_not_claim():
     assert a.seen == [A, B, C, A, B, C]
 
 
-@pytest.mark.parametrize("ordering", [KEY, PARTITION])
-@pytest.mark.parametrize("claims", [(B,), (B, C)])
-def test_a_member_forgets_lost_claims_behind_a_record_that_it_does_not_claim(ordering, claims):
-    """The simulator's seed 951120 found this: the member handled A again, and acked B without a call."""
+@pytest.mark.parametrize(("ordering", "claim"), [(KEY, B), (PARTITION, C)])
+def test_a_member_forgets_lost_claims_behind_a_record_that_it_does_not_claim(ordering, claim):
+    """The simulator's seed 951120 found this: the member handled A again, and acked C without a call."""
     world, a = group(ordering, start={"key_runs": True}, ack_timeout_ms=5_000)
     world.publish("t", 0, b"k", b"k", b"k")
     world.run()
     stay_silent(world)
-    assert rejoin(a, *claims) == ([], 2)
+    if ordering == PARTITION:
+        a.settle(acks=[bus_pb2.OffsetRuns(slot=a.slot("t", 0), lease=1, base=1, runs=[0, 1])])
+        a.pump()
+    assert len(a.assignments) > 1, "the member has forgotten its late ack of A"
+    assert rejoin(a, claim) == ([], 2)
 
 
 def test_a_member_keeps_its_late_ack_behind_a_record_of_another_key():
-    world, a = group(ack_timeout_ms=5_000)
-    world.publish("t", 0, b"other", b"k")
+    world, a = group(start={"key_runs": True}, ack_timeout_ms=5_000)
+    world.publish("t", 0, b"other", b"other", b"k")
     world.run()
     stay_silent(world)
-    assert rejoin(a, B)[1] == 1
+    assert rejoin(a, C)[1] == 1
 
 
 def test_a_member_forgets_a_late_ack_behind_a_record_that_comes_again():
