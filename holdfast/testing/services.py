@@ -186,6 +186,8 @@ class LocalNode:
         self._runs: dict[Job, tuple[int, VirtualTimer]] = {}
         self._running_jobs = asyncio.Lock()
         self._turns: asyncio.Task[None] | None = None
+        #: A call has been made since the last turn. Its service may not count it yet.
+        self._has_new_call = False
         self._heartbeat: VirtualTimer | None = None
 
     def channel(
@@ -196,8 +198,9 @@ class LocalNode:
         """Return a channel to the services; ``on_call`` is told of the path of each call before it begins."""
 
         def called(path: str) -> None:
-            if path.endswith(("/Subscribe", "/Receive", "/Settle")) and self._turns is None:
-                self._turns = asyncio.get_running_loop().create_task(self._serve_streams())
+            if path.endswith(("/Subscribe", "/Receive", "/Settle")):
+                self._has_new_call = True
+                self._turns = self._turns or asyncio.get_running_loop().create_task(self._serve_streams())
             on_call(path)
 
         return LocalChannel(self.services.handlers, called, self.run_jobs, on_request)
@@ -234,7 +237,9 @@ class LocalNode:
         """Give groups and jobs their turns, because streams and receives never call ``TestBus.settle``."""
         self._keep_alive()
         await asyncio.sleep(_TURN_S)
-        while self.services[SubscribeService].sessions or self.services[ReceiveService].busy:
+        streams, receives = self.services[SubscribeService], self.services[ReceiveService]
+        while self._has_new_call or streams.sessions or receives.busy:
+            self._has_new_call = False
             await self.run_jobs()
             self._broker.turn()
             if (due := self._broker.due()) <= self._clock.time() + MOMENT:
