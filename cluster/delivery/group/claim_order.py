@@ -49,7 +49,8 @@ def keep_in_order(
         return kept
     clipped = ((max(first, state.start_offset), min(end, state.next_offset)) for first, end in claimed)
     claimed = [(first, end) for first, end in clipped if first < end]
-    # A member that has forgotten no late ack acknowledges the earlier records without a call too.
+    # A second Assignment has made the member forget its late acks, so it handles those records again. Without
+    # one, it acknowledges the earlier records without a call too, and their order holds.
     if session.earlier is None or session.earlier.assignments > 1:
         session.forgets_late_acks |= _has_lost_behind_unclaimed(cache, reader, flow, state, claimed, kept)
     unsettled = count(each for first, end in claimed for each in flow.window.open_ranges(first, end))

@@ -104,7 +104,9 @@ class LagReader:
 
     def retries(self, lag: FlowLag) -> Iterator[tuple[int, RetryRow]]:
         """Yield the offsets and rows of a partition's records that wait for another attempt or are parked."""
-        return self._retries(lag.flow, lag.key, lag.first) if lag.retrying else iter(())
+        if not lag.retrying:
+            return iter(())
+        return self._retries(lag.flow, lag.key, partitions.read_state(self._reader, *lag.key), lag.first)
 
     def oldest_except(self, lag: FlowLag, offsets: Collection[int]) -> int:
         """Return the append time of a partition's oldest unsettled record but for some; 0: there is none."""
@@ -178,7 +180,7 @@ class LagReader:
         retrying = 0
         parked: set[int] = set()
         if row.retrying:
-            for offset, retry in self._retries(flow, key, first):
+            for offset, retry in self._retries(flow, key, state, first):
                 retrying += 1
                 if retry.state in _PARKED:
                     parked.add(offset)
@@ -202,8 +204,9 @@ class LagReader:
             is_ordered,
         )
 
-    def _retries(self, flow: bytes, key: Key, first: int) -> Iterator[tuple[int, RetryRow]]:
-        state = partitions.read_state(self._reader, *key)
+    def _retries(
+        self, flow: bytes, key: Key, state: PartitionState | None, first: int
+    ) -> Iterator[tuple[int, RetryRow]]:
         # Rows below the floor are stale: they are deleted a few at a time.
         rows = retries.scan(self._reader, flow, first)
         return (each for each in rows if not is_removed(self._reader, (*key, each[0]), state))

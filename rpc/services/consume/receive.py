@@ -44,7 +44,8 @@ class ReceiveService(Service):
         self._repaired = partial(node.bridge.read_repaired, needed=True)
         self._host: GroupHost | None = None
         self._groups: dict[str, Receivers] = {}
-        #: The ``live_lead`` of dropped receivers, without which a slow caller never gives a replay its turn.
+        #: Each group's ``live_lead`` is kept here while its idle receivers are dropped. Otherwise the count
+        #: would restart at each call of a slow caller, and the group's replay would never get its turn.
         self._leads: dict[str, int] = {}
         self._calls = Counter[str]()
 
