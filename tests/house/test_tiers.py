@@ -67,6 +67,18 @@ def test_the_targets_of_the_makefile_divide_the_tests(project):
 
 
 @pytest.mark.slow
+def test_the_quick_tests_that_were_measured_as_long_start_first(project):
+    (project / "tests/e2e").mkdir()
+    (project / "tests/e2e/test_c.py").write_text(
+        "import pytest\npytestmark = pytest.mark.quick\ndef test_short(): pass\ndef test_main(): pass\n"
+    )
+    measured = {"test_short": 0.5, "test_main": 20}
+    tiers.record(project, {f"tests/e2e/test_c.py::{name}": (took, False) for name, took in measured.items()})
+    order = [test.partition("::")[2] for test in run(project, "-m", "not slow")]
+    assert order[:3] == ["test_main", "test_kept_quick", "test_short"]
+
+
+@pytest.mark.slow
 def test_each_half_of_the_slow_tests_imports_only_its_own_files(project):
     (project / "tests/e2e").mkdir()
     (project / "tests/e2e/test_b.py").write_text("raise ImportError\n")
@@ -96,7 +108,7 @@ def test_each_feature_keeps_its_main_path_in_make_test():
         )
 
 
-def test_the_record_keeps_only_what_decides_a_tier(project):
+def test_the_record_keeps_only_slow_and_marked_tests_that_exist(project):
     new = {"test_new": (2.0, False), "test_recorded_as_slow": (0.01, False), "test_gone": (5.0, False)}
     tiers.record(project, {f"tests/test_a.py::{name}": each for name, each in new.items()})
     assert {test.partition("::")[2]: took for test, took in tiers.read(project).items()} == {

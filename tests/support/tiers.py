@@ -16,9 +16,12 @@ from statistics import mean
 import pytest
 
 SLOW_SECONDS = 0.05
+#: A test that is marked quick but takes this long starts first, so that it does not run last and alone.
+LONG_SECONDS = 3.0
 RECORD = Path("tests/durations.txt")
+E2E_FOLDERS = {"e2e"}
 #: Tests in these folders start real servers, which lose races if they have to wait for a core.
-REAL_TIME_FOLDERS = {"e2e", "docs", "deploy", "house"}
+REAL_TIME_FOLDERS = E2E_FOLDERS | {"docs", "deploy", "house"}
 _HEADER = "# `make durations` writes this file: the seconds of each test that is slow, or is marked slow.\n"
 
 
@@ -34,7 +37,7 @@ def record(root, measurements):
     seconds = read(root)
     for test, (took, is_marked) in measurements.items():
         seconds.pop(test, None)
-        if (took >= SLOW_SECONDS or is_marked) and not _is_e2e(test):
+        if took >= SLOW_SECONDS or is_marked:
             seconds[test] = took
     lines = [f"{took:.2f} {test}\n" for test, took in sorted(seconds.items()) if _exists(root, test)]
     (root / RECORD).write_text(_HEADER + "".join(lines))
@@ -45,12 +48,9 @@ def _exists(root, test):
     return (root / file).exists() and re.search(rf"\b{name}\b", (root / file).read_text())
 
 
-def _is_e2e(test):
-    return "e2e" in test.partition("::")[0].split("/")
-
-
-def _is_real_time(test):
-    return bool(REAL_TIME_FOLDERS.intersection(test.partition("::")[0].split("/")))
+def _is_in(folders, test):
+    """Tell whether a test or a file, named from the repository's root, lies below one of these folders."""
+    return not folders.isdisjoint(test.partition("::")[0].split("/"))
 
 
 def _seconds_without_a_core():
@@ -129,10 +129,10 @@ def pytest_ignore_collect(collection_path, config):
     """Spare `make test` and each half of `make test-slow` the files in which they would select no test."""
     if not (collection_path.match("test_*.py") and collection_path.is_relative_to(config.rootpath)):
         return None
-    selection = config.option.markexpr
+    selection, file = config.option.markexpr, collection_path.relative_to(config.rootpath).as_posix()
     if selection == "not slow":
-        is_needless = collection_path.parent.name == "e2e" and "mark.quick" not in collection_path.read_text()
-    elif _is_real_time(collection_path.relative_to(config.rootpath).as_posix()):
+        is_needless = _is_in(E2E_FOLDERS, file) and "mark.quick" not in collection_path.read_text()
+    elif _is_in(REAL_TIME_FOLDERS, file):
         is_needless = selection.endswith(" and not real_time")
     else:
         is_needless = selection.endswith(" and real_time")
@@ -153,10 +153,10 @@ def pytest_collection_modifyitems(config, items):
     for item, marks in zip(items, tiers, strict=True):
         for mark in marks:
             item.add_marker(mark)
-        if _is_real_time(item.nodeid):
+        if _is_in(REAL_TIME_FOLDERS, item.nodeid):
             item.add_marker("real_time")
-    # The quick tests with time limits of their own are the longest, so none of them may run last and alone.
-    items.sort(key=lambda item: not (item.get_closest_marker("quick") and item.get_closest_marker("timeout")))
+    long = {test for test, seconds in recorded.items() if seconds >= LONG_SECONDS}
+    items.sort(key=lambda item: not (item.nodeid in long and item.get_closest_marker("quick")))
 
 
 def _marks_of(item, seconds):
@@ -166,7 +166,7 @@ def _marks_of(item, seconds):
             return ["slow", "release"]
     if item.get_closest_marker("quick"):
         return []
-    if _is_e2e(item.nodeid):
+    if _is_in(E2E_FOLDERS, item.nodeid):
         return ["slow"]
     is_slow = item.get_closest_marker("slow") if seconds is None else seconds >= SLOW_SECONDS
     return ["slow"] if is_slow else []
