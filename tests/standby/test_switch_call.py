@@ -30,7 +30,7 @@ def front():
     assert made.loops.errors == []
 
 
-def call(front, work, *, run_for=0, **options):
+def call(front, work, **options):
     process = front.process(f"client{len(front.programs)}")
 
     async def main():
@@ -38,9 +38,10 @@ def call(front, work, *, run_for=0, **options):
             return await work(bus)
 
     task = process.loop.create_task(main())
-    if run_for:
-        front.cluster.run_for(run_for)
-    assert front.cluster.run_until(task.done, 120)
+    # Unlike ``run_until``, plain steps keep each broker's planned turn, which an idle standby needs.
+    end = front.cluster.world.now + 120
+    while not task.done():
+        assert front.cluster.step(end)
     return task.result()
 
 
@@ -157,8 +158,7 @@ def test_the_status_names_the_promotion_when_only_standbys_answer(front):
         await asyncio.sleep(5)
         return await bus.cluster_health(timeout=1)
 
-    # ``run_until`` plans each broker's next turn anew at every step, so an idle standby would never get one.
-    assert "recover DIR --promote" in call(front, work, run_for=5).problem
+    assert "recover DIR --promote" in call(front, work).problem
 
 
 def test_a_standby_that_cannot_read_the_archive_is_refused(front):
