@@ -20,7 +20,7 @@ from holdfast.chaos.keeper import INTERRUPTED, unwinding
 from holdfast.chaos.soak import plot
 from holdfast.chaos.soak.load import RECORD_BYTES
 from holdfast.chaos.soak.run import Soak, progress, say
-from holdfast.chaos.soak.watch import Watch
+from holdfast.chaos.soak.watch import SAWTOOTH_RUN_S, Watch
 
 REPORTS = Path(__file__).resolve().parents[2] / "drill-reports"
 
@@ -28,7 +28,8 @@ REPORTS = Path(__file__).resolve().parents[2] / "drill-reports"
 def verdict(soak: Soak) -> tuple[str, list[str], bool]:
     """The last line, what to know beside it, and whether all is well."""
     watch, load, ledger = soak.watch, soak.load, soak.load.ledger
-    trends = watch.trends()
+    unjudged = watch.unjudged()
+    trends = {name: trend for name, trend in watch.trends().items() if name not in unjudged}
     notes = []
     for name, trend in trends.items():
         if "rows" not in name or not trend.flat:
@@ -36,6 +37,11 @@ def verdict(soak: Soak) -> tuple[str, list[str], bool]:
                 f"{name}: mean {trend.mean:.1f}, grew by {trend.growth:+.2f} in the judged part "
                 f"({trend.per_hour:+.1f} per hour){'' if trend.flat else ': NOT FLAT'}"
             )
+    if unjudged:
+        notes.append(
+            f"NOT JUDGED: {', '.join(unjudged)}. They rise and fall with the backups, so a run must sample "
+            f"them for more than {SAWTOOTH_RUN_S / 60:g} minutes to show that they do not grow."
+        )
     by_log = [r.catch_up_s * 1e3 for r in watch.returns if r.by == "log"]
     by_snapshot = [r.catch_up_s * 1e3 for r in watch.returns if r.by == "snapshot"]
     first, last = (_largest(watch, moment) for moment in (0, -1))
@@ -62,7 +68,7 @@ def verdict(soak: Soak) -> tuple[str, list[str], bool]:
         f"disk_mb_first={first[1]:.0f} disk_mb_last={last[1]:.0f} "
         f"catch_up_log_ms={_worst(by_log)} catch_up_snapshot_ms={_worst(by_snapshot)} "
         f"leaders_killed={sum(r.led for r in watch.returns)} "
-        f"problems={len(problems)} flat={'yes' if flat else 'no'}"
+        f"problems={len(problems)} flat={'no' if not flat else 'partly' if unjudged else 'yes'}"
     )
     complete = bool(by_log and by_snapshot and load.published)
     return line, notes, flat and complete and not problems and not ledger.lost and not ledger.duplicated

@@ -11,7 +11,7 @@ from holdfast.chaos.drills.curves import Curve, Mark, Point
 from holdfast.chaos.soak.plot import panel
 from holdfast.chaos.soak.probe import MB, NodeSample
 from holdfast.chaos.soak.returns import Return
-from holdfast.chaos.soak.slope import Trend, judge, troughs
+from holdfast.chaos.soak.slope import WARM_UP, Trend, judge, troughs
 from holdfast.storage.port import Table
 
 #: The data file never shrinks, and freed pages wait for the oldest reader: it grows by what is published
@@ -23,12 +23,18 @@ _TABLES = tuple(table.value for table in Table if table is not Table.META)
 _OF_THE_LOG = ("journal", "index", "refs")
 #: These tables remember the latest 1,000 deleted topics and 1,024 moves of groups. Only further rows count.
 _REMEMBERED_ROWS = {"topics": 1000, "cursors": 1024}
-#: Brokers keep their log from one backup to the next, so their data and memory are sawtooths. One tooth lasts
-#: at most this long, also on a busy machine.
+#: Brokers keep their log from one backup to the next, so the log's tables, their data and their memory are
+#: sawtooths. One tooth lasts at most this long, also on a busy machine.
 _BACKUP_CYCLE_S = 240.0
+#: The troughs cannot rise during the first tooth. From this length on, that tooth ends within the warm-up.
+SAWTOOTH_RUN_S = _BACKUP_CYCLE_S / WARM_UP
 #: How far each count of a broker may rise. The series of deleted names stay for two minutes, so their number
 #: follows the speed of the machine.
 _COUNT_ALLOWANCES = {"threads": 8, "descriptors": 8, "metric series": 2000}
+
+
+def _judge_rows(points: list[Point]) -> Trend:
+    return judge(points, share=0.1, allowance=500)
 
 
 @dataclass
@@ -74,15 +80,30 @@ class Watch:
         for node in self.steady:
             for name, allowance in _COUNT_ALLOWANCES.items():
                 found[f"{node} {name}"] = judge(self.count(node, name), allowance=allowance)
-            found[f"{node} memory"] = judge(troughs(self.rss_mb(node), _BACKUP_CYCLE_S))
-            data = [(t, s.used / MB) for t, s in self.nodes[node]]
-            found[f"{node} data"] = judge(troughs(data, _BACKUP_CYCLE_S))
             found[f"{node} disk"] = judge(self.disk_mb(node), allowance=DISK_ALLOWANCE_MB)
+            found |= self._sawtooth_trends(node)
             for table in _TABLES:
-                rows = [(t, max(n, _REMEMBERED_ROWS.get(table, 0))) for t, n in self.rows(node, table)]
-                found[f"{node} rows of {table}"] = judge(
-                    troughs(rows, _BACKUP_CYCLE_S), share=0.1, allowance=500
-                )
+                if table not in _OF_THE_LOG:
+                    rows = [(t, max(n, _REMEMBERED_ROWS.get(table, 0))) for t, n in self.rows(node, table)]
+                    found[f"{node} rows of {table}"] = _judge_rows(rows)
+        return found
+
+    def unjudged(self) -> list[str]:
+        """Name the sawtooths that look flat, but whose samples are too short to prove it."""
+        return [
+            name
+            for node in self.steady
+            if self.nodes[node][-1][0] - self.nodes[node][0][0] < SAWTOOTH_RUN_S
+            for name, trend in self._sawtooth_trends(node).items()
+            if trend.flat
+        ]
+
+    def _sawtooth_trends(self, node: str) -> dict[str, Trend]:
+        """Judge the series that rise and fall with the backups by their troughs."""
+        sizes = {"memory": self.rss_mb(node), "data": [(t, s.used / MB) for t, s in self.nodes[node]]}
+        found = {f"{node} {name}": judge(troughs(points, _BACKUP_CYCLE_S)) for name, points in sizes.items()}
+        for table in _OF_THE_LOG:
+            found[f"{node} rows of {table}"] = _judge_rows(troughs(self.rows(node, table), _BACKUP_CYCLE_S))
         return found
 
     def save(self, path: Path) -> None:

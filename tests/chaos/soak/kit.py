@@ -7,9 +7,9 @@ from holdfast.chaos.soak.watch import Watch
 from holdfast.storage.port import Table
 
 
-def watch(growing: str = "") -> Watch:
+def watch(growing: str = "", seconds: int = 1800) -> Watch:
     seen = Watch()
-    for t in range(0, 1800, 5):
+    for t in range(0, seconds, 5):
         for node in ("n1", "n2", "n3"):
             rows = {table.value: 1000 for table in Table}
             if growing in rows:

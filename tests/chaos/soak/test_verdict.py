@@ -33,6 +33,35 @@ def test_a_steady_run_is_well() -> None:
     assert line.endswith(" flat=yes")
 
 
+def test_a_short_run_finds_a_table_that_grows() -> None:
+    seen = watch(seconds=180)
+    for at, sample in seen.nodes["n1"]:
+        sample.rows["producers"] += int(at * 10)
+    line, notes, well = verdict(soak(seen))
+    assert not well
+    assert line.endswith(" flat=no")
+    assert [note.partition(":")[0] for note in notes if "NOT FLAT" in note] == ["n1 rows of producers"]
+
+
+def test_a_short_run_names_what_it_cannot_judge() -> None:
+    line, notes, well = verdict(soak(watch("memory", seconds=180)))
+    assert well
+    assert line.endswith(" flat=partly")
+    (note,) = [note for note in notes if "n2 memory" in note]
+    assert note.startswith("NOT JUDGED: n1 memory, n1 data, n1 rows of journal, ")
+    assert "producers" not in note
+    assert "more than 12 minutes" in note
+
+
+def test_a_sawtooth_whose_troughs_rise_fails_even_a_short_run() -> None:
+    seen = watch(seconds=600)
+    for at, sample in seen.nodes["n1"]:
+        sample.rows["journal"] += int(at * 10)
+    line, _, well = verdict(soak(seen))
+    assert not well
+    assert line.endswith(" flat=no")
+
+
 def test_a_run_that_shows_nothing_is_not() -> None:
     assert not verdict(soak(watch(), published=0))[2]
     seen = watch()

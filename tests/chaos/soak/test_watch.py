@@ -53,6 +53,14 @@ def test_the_log_that_brokers_keep_between_backups_is_no_leak_and_hides_none() -
         assert not_flat(seen) == named
 
 
+def test_only_the_tables_of_the_log_may_be_sawtooths() -> None:
+    seen = watch()
+    for at, sample in seen.nodes["n1"]:
+        # The teeth get higher, but each one falls back to the same trough.
+        sample.rows["journal"] = sample.rows["retries"] = 1000 + int(at % 200 * at / 20)
+    assert not_flat(seen) == ["n1 rows of retries"]
+
+
 def test_every_table_of_the_state_is_watched() -> None:
     judged = " ".join(watch().trends())
     assert all(f"n1 rows of {table.value}" in judged for table in Table if table is not Table.META)
