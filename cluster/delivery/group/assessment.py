@@ -6,13 +6,13 @@ A scrape calls this on its own thread, so the code changes nothing, and copies w
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
 from holdfast.cluster.delivery.membership.sessions import Session
-from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder, Lease
 from holdfast.cluster.group_definition import Semantics
@@ -62,6 +62,16 @@ class Assessment(NamedTuple):
         return sum(each.status == STUCK for each in self.records.values())
 
 
+class _Call(NamedTuple):
+    """Describes a record that a member has probably begun ``held`` seconds ago."""
+
+    #: This is None for an at-most-once record, which the leader has settled and forgotten.
+    offset: int | None
+    holder: Holder
+    held: float
+    is_in_time: bool
+
+
 def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, now_us: int) -> Assessment:
     """Assess the unsettled records of one partition.
 
@@ -75,15 +85,21 @@ def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, n
     partition = None if group is None else group.state.partitions.get(lag.key)
     leases: list[Lease] = []
     if group is not None and partition is not None:
-        flow = partition.flow
-        leases = flow.leases.copy(max(_MAX_LEASES // (len(group.state.partitions.by_key) or 1), _FEW_LEASES))
-        for offset, holder, held, is_in_time in _calls(group, flow, leases, now):
+        most = max(_MAX_LEASES // (len(group.state.partitions.by_key) or 1), _FEW_LEASES)
+        leases = partition.flow.leases.copy(most)
+    runs_settled_record = False
+    for offset, holder, held, is_in_time in _begun(group, lag, leases, now) if group else ():
+        if offset is not None:
             row = records[offset].retry if offset in records else None
             is_running = is_in_time and not (row and _keeps_failing(row, now_us))
             records[offset] = Assessed(RUNNING if is_running else STUCK, row, holder, held)
+        elif is_in_time:
+            # Such records may be from any partition, so one of them counts, and the others are not examined.
+            runs_settled_record = True
+            break
     waiting = {offset for offset, each in records.items() if each.status == WAITING}
     running = {offset: each.held for offset, each in records.items() if each.status == RUNNING}
-    count = len(running) or int(group is not None and _runs_settled_records(group, lag.topic, now))
+    count = len(running) or int(runs_settled_record)
     if (lag.is_ordered and lag.first in waiting) or (group and _is_held_back(group, lag.topic, now)):
         return Assessment(records, count)
 
@@ -130,46 +146,52 @@ def _of_failed(row: RetryRow, now_us: int) -> RecordStatus:
     return RETRYING if is_suspect or is_recent else STUCK
 
 
-def _calls(
-    group: LiveGroup, flow: Flow, leases: list[Lease], now: float
-) -> Iterator[tuple[int, Holder, float, bool]]:
-    """Yield the records that members have probably begun: offset, member, seconds, and whether in time."""
-    begun: dict[Holder, int] = {}
+def _begun(group: LiveGroup, lag: FlowLag, leases: list[Lease], now: float) -> Iterator[_Call]:
+    """Yield the records that members have probably begun. No other code of the assessment decides that.
+
+    Members do not report when a call begins. So a member has begun the first records that it holds, as many
+    as it has slots, at the earliest time at which it could. Records without an offset come last.
+    """
+    partition = group.state.partitions.get(lag.key)
+
+    def calls(holder: Holder, offsets: Iterable[int | None], since: float | None) -> Iterator[_Call]:
+        held = 0.0 if since is None else now - since
+        is_in_time = held <= _time_limit(group, holder, now)
+        for offset in offsets:
+            is_extended = partition and offset is not None and now < partition.flow.extended_until(offset)
+            yield _Call(offset, holder, held, is_in_time or bool(is_extended))
+
+    used_slots = Counter[Holder]()
     for lease in leases:
         holder = lease.holder.lender or lease.holder
-        if not (offsets := range(lease.first, lease.end)[: holder.concurrency - begun.get(holder, 0)]):
-            continue
-        begun[holder] = begun.get(holder, 0) + len(offsets)
-        began = holder.began(flow.key, lease)
-        held = 0.0 if began is None else now - began
-        is_in_time = held <= _allowed_seconds(group, holder) or _awaits_turn(group, holder, held, now)
-        for offset in offsets:
-            yield offset, holder, held, is_in_time or now < flow.extended_until(offset)
+        if offsets := range(lease.first, lease.end)[: holder.concurrency - used_slots[holder]]:
+            used_slots[holder] += len(offsets)
+            yield from calls(holder, offsets, holder.began(lag.key, lease))
+    if group.state.definition.semantics == Semantics.AT_MOST_ONCE:
+        # These records have no leases. Only a member's lack of credits shows that it holds some.
+        for member in _readers(group, lag.topic):
+            if member.accepts_records and not member.holder.takes:
+                yield from calls(member.holder, [None], member.holder.handouts.last_outcome)
 
 
 def _allowed_seconds(group: LiveGroup, holder: Holder) -> float:
+    """Return how long one call of a member may take."""
     definition = group.state.definition
     declared = max(definition.max_lease_ms, definition.ack_timeout_ms) / 1_000
     return max(_CALL_SECONDS, declared, holder.call_seconds + _GRACE_SECONDS)
 
 
-def _awaits_turn(group: LiveGroup, holder: Holder, held: float, now: float) -> bool:
-    """Tell whether a record may have waited for calls in other ordered partitions, which take turns."""
+def _time_limit(group: LiveGroup, holder: Holder, now: float) -> float:
+    """Return how long a member may hold a begun record: for one call of each partition that takes a turn."""
     state, allowed = group.state, _allowed_seconds(group, holder)
-    turns = math.ceil(len(state.partitions.by_key) / (len(state.members.sessions) or 1) / holder.share.calls)
     is_moving = holder.handouts.has_long_calls and now - holder.handouts.last_outcome <= allowed
+    if not (state.owned and is_moving):
+        return allowed
     # If a member runs one call at a time, each outcome that it sends proves that no call hangs.
-    is_serial = holder.share.is_handler and holder.share.calls == 1
-    return state.owned and is_moving and (is_serial or held <= turns * allowed)
-
-
-def _runs_settled_records(group: LiveGroup, topic: str, now: float) -> bool:
-    """Tell whether a member is full of at-most-once records, which have no leases, and is still in time."""
-    return group.state.definition.semantics == Semantics.AT_MOST_ONCE and any(
-        now - it.holder.handouts.last_outcome <= _allowed_seconds(group, it.holder)
-        for it in _readers(group, topic)
-        if it.accepts_records and not it.holder.takes
-    )
+    if holder.share.is_handler and holder.share.calls == 1:
+        return math.inf
+    turns = math.ceil(len(state.partitions.by_key) / (len(state.members.sessions) or 1) / holder.share.calls)
+    return max(turns, 1) * allowed
 
 
 def _readers(group: LiveGroup, topic: str) -> Iterator[Session]:
