@@ -215,7 +215,7 @@ class NotDeliveredError(HoldfastError):
 
 
 class FencedError(HoldfastError):
-    """Another member has taken over this member's partition or id, so its call is refused."""
+    """Another member has taken over this member's partition or id, or a seek has moved its group."""
 
     reason = "FENCED"
     code = "FAILED_PRECONDITION"

@@ -94,6 +94,25 @@ def test_a_late_ack_settles_a_record_that_another_call_has_by_now(scene: CallerS
     scene.play(work())
 
 
+def test_the_refusal_of_a_nack_says_whether_the_record_comes_again(scene: CallerStage) -> None:
+    async def refusal(token: str) -> str:
+        request = bus_pb2.SettleRequest(nacks=[bus_pb2.FailedRecord(token=token)])
+        (refused,) = (await scene._call("Settle", request, bus_pb2.SettleResponse, 5.0)).refused
+        assert refused.error.reason == "LEASE_EXPIRED"
+        return refused.error.message
+
+    async def work() -> None:
+        await scene.publish("a")
+        token = (await scene.receive())[b"a"]
+        late = of_earlier_leader(token)
+        assert await refusal(late) == "the lease of the record is over; it is delivered again"
+        assert await scene.settle(token) == []
+        for acked in (token, late):
+            assert await refusal(acked) == "the record is already settled, so it is not delivered again"
+
+    scene.play(work())
+
+
 def test_a_receive_call_does_not_spin_while_another_holds_part_of_a_batch(scene: CallerStage) -> None:
     """A simulated loop that runs in circles is an error."""
 

@@ -32,6 +32,7 @@ from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2, log_pb2
 
 _CAUSES = NACK_CAUSES | {bus_pb2.NACK_KIND_RELEASE: log_pb2.RETRY_CAUSE_LET_GO}
+_TOPIC_GONE = "the topic has been deleted, or the group no longer reads it"
 
 
 class Handled(NamedTuple):
@@ -118,11 +119,16 @@ def _stored_at(state: GroupState, reader: Reader, record: Handled) -> int:
 
 
 def _why_not(state: GroupState, reader: Reader, record: Handled) -> HoldfastError | None:
-    if record.kind is not None:
-        return LeaseExpiredError("the lease of the record is over; it is delivered again")
     partition = state.partitions.get(record.key)
+    if record.kind is not None:
+        # Released clients expect one reason for every nack without a lease, so only the text differs.
+        if partition is None:
+            return LeaseExpiredError(_TOPIC_GONE)
+        if record.offset in partition.flow.window:
+            return LeaseExpiredError("the record is already settled, so it is not delivered again")
+        return LeaseExpiredError("the lease of the record is over; it is delivered again")
     if partition is None:
-        return UnknownTopicError("the topic has been deleted, or the group no longer reads it")
+        return UnknownTopicError(_TOPIC_GONE)
     if (state.fence_of(partition), state.created_us) != (record.fence, record.created_us):
         return FencedError("the partition has another owner or position now; the record is delivered again")
     stored = partitions.read_state(reader, *record.key)

@@ -326,7 +326,8 @@ class SettleHandler(NamedTuple):
         if partition is not None or not self.partitions.was_given(alias):
             return NotDeliveredError(f"no partition was assigned here under slot {alias}")
         return FencedError(
-            "the partition has moved to another member; what was not settled is delivered there",
+            "the assignment of the partition has ended since the delivery: the group was moved by a seek, "
+            "the partition got a new owner, or the group no longer reads the topic",
             metadata={"generation": str(self.generation)},
         )
 

@@ -1284,6 +1284,20 @@ def test_an_ack_in_flight_during_a_seek_is_fenced(ordering: int, late: bool) -> 
     assert a.seen == [A, B, C, A, B, C]
 
 
+def test_the_refusal_of_an_ack_after_a_seek_names_the_seek() -> None:
+    world, a = one(PARTITION)
+    world.publish("t", 0, b"1")
+    world.run()
+    it = a.handed[A]
+    world.seek("t", 0, 1)
+    world.run()
+    a.settle(acks=[bus_pb2.OffsetRuns(slot=it.slot, lease=it.lease, base=0, runs=[0, 1])])
+    world.settle_down()
+    (refusal,) = a.got("settled")[-1].refusals
+    assert refusal.error.reason == "FENCED"
+    assert "seek" in refusal.error.message
+
+
 def test_an_ack_in_flight_during_a_topics_deletion_is_refused() -> None:
     world, a = one()
     world.publish("t", 0, b"1")
