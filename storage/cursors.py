@@ -57,16 +57,16 @@ def set_topic(w: Writer, topic_id: int, group: str) -> None:
         w.delete(Table.CURSORS, key)
 
 
-def marks_of(r: Reader, topic_id: int) -> int:
+def idempotency_entries(r: Reader, topic_id: int) -> int:
     """Return the number of a topic's stored idempotency keys. Topic 0 counts transactions."""
     value = r.get(Table.CURSORS, _OF_TOPIC.pack(b"marks", topic_id))
     return 0 if value is None else _U64.unpack(value)[0]
 
 
-def add_marks(w: Writer, topic_id: int, n: int) -> None:
+def add_idempotency_entries(w: Writer, topic_id: int, n: int) -> None:
     """Add ``n``, which may be negative, to a topic's count of idempotency keys."""
     key = _OF_TOPIC.pack(b"marks", topic_id)
-    total = marks_of(w, topic_id) + n
+    total = idempotency_entries(w, topic_id) + n
     if total:
         w.put(Table.CURSORS, key, _U64.pack(total))
     else:

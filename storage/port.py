@@ -44,8 +44,8 @@ class Table(Enum):
     ACKS = "acks"  # acks.py: group, topic, partition, chunk -> bits of what is settled above the offset
     RETRIES = "retries"  # retries.py: group, topic, partition, offset -> attempts, due time, errors
     MEMBERS = "members"  # members.py: group, member -> its name and grace
-    MARKS = "marks"  # marks.py: topic, digest of an idempotency key -> where its record is
-    MARK_AGES = "mark_ages"  # marks.py: expiry, topic, digest
+    MARKS = "marks"  # idempotency.py: topic, digest of an idempotency key -> where its record is
+    MARK_AGES = "mark_ages"  # idempotency.py: expiry, topic, digest
     CURSORS = "cursors"  # cursors.py: where sweeps stopped, and counts
     CLUSTER = "cluster"  # configuration.py: about the cluster itself; empty at the first feature level
     GRANTS = "grants"  # access.py: who may do what; empty below feature level 3, like the next two

@@ -48,7 +48,7 @@ class RetryRow(msgspec.Struct, frozen=True):
     state: State
     due_us: int  # The log time before which the record is not delivered.
     first_failed_us: int
-    lane: int = 0  # This is the hash of the record's key.
+    queue_id: int = 0  # The id of the record's key queue, which is a hash of its key.
     # Each error has its log time and its text. The oldest error comes first.
     errors: tuple[tuple[int, str], ...] = ()
     traceback: str = ""  # The traceback of the last error.
@@ -78,7 +78,7 @@ def write(w: Writer, flow: bytes, offset: int, row: RetryRow) -> None:
         row.state | _POSTPONED * row.is_postponed,
         row.due_us,
         row.first_failed_us,
-        row.lane,
+        row.queue_id,
         len(errors),
     )
     parts = [head]
@@ -138,7 +138,7 @@ def count(r: Reader) -> int:
 
 
 def _decode(value: bytes) -> RetryRow:
-    attempts, losses, state, due, first, lane, n = _ROW.unpack_from(value)
+    attempts, losses, state, due, first, queue_id, n = _ROW.unpack_from(value)
     errors = []
     at = _ROW.size
     for _ in range(n):
@@ -155,4 +155,6 @@ def _decode(value: bytes) -> RetryRow:
     if at != len(value):
         raise StorageError("a row of a waiting record has the wrong length")
     is_postponed, state = state >= _POSTPONED, State(state & ~_POSTPONED)
-    return RetryRow(attempts, losses, state, due, first, lane, tuple(errors), traceback, width, is_postponed)
+    return RetryRow(
+        attempts, losses, state, due, first, queue_id, tuple(errors), traceback, width, is_postponed
+    )

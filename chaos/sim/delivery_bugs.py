@@ -62,7 +62,7 @@ from holdfast.cluster.state import settle as state_settle
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_rules import FlowEdit
 from holdfast.common.offset_runs import Range
-from holdfast.storage import marks, retries, snapshot
+from holdfast.storage import idempotency, retries, snapshot
 from holdfast.storage.port import Table, Writer
 from holdfast.storage.retries import RetryRow, State
 from holdfast.v1 import log_pb2
@@ -373,7 +373,7 @@ def _settle_twice() -> AbstractContextManager[None]:
 
 def _transaction_forgets() -> AbstractContextManager[None]:
     """The answer of a transaction is not kept: the same one again is another one."""
-    return replaced(marks, "read_transaction", lambda *_: None)
+    return replaced(idempotency, "read_transaction", lambda *_: None)
 
 
 def _lease_outlives_term() -> AbstractContextManager[None]:

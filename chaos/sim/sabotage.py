@@ -57,7 +57,7 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.machine import Applied, StateMachine
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.publish import keyed_publish
-from holdfast.storage import groups, journal, marks, snapshot
+from holdfast.storage import groups, idempotency, journal, snapshot
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import log_pb2
 
@@ -246,7 +246,7 @@ def _keys_by_wall_clock() -> AbstractContextManager[None]:
     numbers = itertools.count()
     ahead_us: WeakKeyDictionary[StateMachine, int] = WeakKeyDictionary()
     now_ahead_us = 0
-    apply_stock, read_stock = StateMachine.apply, marks.read
+    apply_stock, read_stock = StateMachine.apply, idempotency.read
 
     def apply(self: StateMachine, w: Writer, index: int, entry: bytes) -> Applied:
         nonlocal now_ahead_us
@@ -255,10 +255,10 @@ def _keys_by_wall_clock() -> AbstractContextManager[None]:
         now_ahead_us = ahead_us[self]
         return apply_stock(self, w, index, entry)
 
-    def read(r: Reader, topic_id: int, digest: bytes, now_us: int) -> marks.Mark | None:
+    def read(r: Reader, topic_id: int, digest: bytes, now_us: int) -> idempotency.IdempotencyEntry | None:
         return read_stock(r, topic_id, digest, now_us + now_ahead_us)
 
-    return together(replaced(StateMachine, "apply", apply), replaced(marks, "read", read))
+    return together(replaced(StateMachine, "apply", apply), replaced(idempotency, "read", read))
 
 
 def _repair_forgets_keys() -> AbstractContextManager[None]:

@@ -12,8 +12,8 @@ import xxhash
 
 from holdfast.cluster.state.catalog import no_such_partition, partition_state
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.idempotency import check_idempotency_keys, store_idempotency_entries
 from holdfast.cluster.state.limits import UPGRADE_REMEDY
-from holdfast.cluster.state.marks import check_marks, store_marks
 from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.sequences import Duplicate, advance, check_sequence
 from holdfast.common.feature_levels import WIDE_LIMITS
@@ -124,7 +124,7 @@ def store_append(
             catalog.remember_producer(topic_id, partition, producer_id, row)
         add_ack(partition=partition, base_offset=base_offset, count=count, append_time_us=stored_us)
     if keyed:
-        store_marks(context, catalog.topic(w, topic_id), op, acks[-len(op.batches) :])
+        store_idempotency_entries(context, catalog.topic(w, topic_id), op, acks[-len(op.batches) :])
 
 
 def check_append(context: EntryContext, op: log_pb2.AppendOp, blob_start: int, blob_length: int) -> Checked:
@@ -183,7 +183,7 @@ def check_append(context: EntryContext, op: log_pb2.AppendOp, blob_start: int, b
             metadata={"limit": str(limits.max_producers)},
         )
     if keyed:
-        check_marks(context, topic, op)
+        check_idempotency_keys(context, topic, op)
     return checked, keyed
 
 

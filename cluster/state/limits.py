@@ -28,8 +28,8 @@ class StateLimits:
         max_members: members of all groups together.
         max_flows: pairs of a group and a partition that it reads.
         max_retries: records that wait for another attempt, in all groups together.
-        max_marks_per_topic: idempotency keys stored for one topic. Transaction results count as one topic.
-        max_marks: idempotency keys and transaction results in the cluster.
+        max_idempotency_keys_per_topic: keys stored for one topic. Transaction results count as one topic.
+        max_idempotency_keys: idempotency keys and transaction results in the cluster.
         max_settled_ahead: how many records past its first unsettled one a group may settle in a partition.
         max_settle_runs: runs of offsets that one SettleOp or TransactOp settles. The same bound applies to
             the chunks of bits and to the partitions that the runs touch.
@@ -72,8 +72,8 @@ class StateLimits:
     max_members: int = 20_000
     max_flows: int = 1_000_000
     max_retries: int = 1_000_000
-    max_marks_per_topic: int = 1_000_000
-    max_marks: int = 4_000_000
+    max_idempotency_keys_per_topic: int = 1_000_000
+    max_idempotency_keys: int = 4_000_000
     max_settled_ahead: int = 1 << 20
     max_settle_runs: int = 4_096
     max_settle_retries: int = 1_024
@@ -103,7 +103,7 @@ class StateLimits:
 
 
 #: These limits can be huge, because the rows take no memory and the disk quota stops their growth first.
-_WIDE = StateLimits(max_marks_per_topic=10**9, max_marks=4 * 10**9, max_producers=10**9)
+_WIDE = StateLimits(max_idempotency_keys_per_topic=10**9, max_idempotency_keys=4 * 10**9, max_producers=10**9)
 #: Released limits never change: a different value needs a new feature level. Proposers keep their
 #: operations within ``StateLimits()``, which every level allows.
 _OF_LEVEL: Mapping[int, StateLimits] = {

@@ -16,8 +16,8 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.erase import erase, erase_step
 from holdfast.cluster.state.fire import fire
 from holdfast.cluster.state.group_ops import delete_group, put_group
+from holdfast.cluster.state.idempotency import expire_idempotency_entries
 from holdfast.cluster.state.maintenance import expire_producers, trim
-from holdfast.cluster.state.marks import expire_marks
 from holdfast.cluster.state.measure import measure
 from holdfast.cluster.state.offsets import commit_offsets
 from holdfast.cluster.state.quotas import change_quota
@@ -104,7 +104,7 @@ OPERATIONS: Mapping[str, Operation] = {
     # A trim touches producers too, because it can be a step of a topic's deletion, which removes them.
     "trim": Operation(trim, touches=Touches.PARTITIONS | Touches.PRODUCERS),
     "expire_producers": Operation(expire_producers, touches=Touches.PRODUCERS),
-    "expire_marks": Operation(expire_marks),
+    "expire_marks": Operation(expire_idempotency_entries),
     "expire_changes": Operation(expire_changes, since.FORMER_VALUES),
     "rewind_clock": Operation(rewind_clock, since.CLOCK_REWINDS, Touches.PARTITIONS | Touches.PRODUCERS),
     "commit_offsets": Operation(commit_offsets),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from holdfast.cluster.state import backlog_limits
-from holdfast.cluster.state.marks import RepeatedKeysError
+from holdfast.cluster.state.idempotency import RepeatedKeysError
 from holdfast.errors import HoldfastError
 from holdfast.settings.topics import TOPIC_LIMITS
 from holdfast.storage.topics import TopicRow
@@ -24,8 +24,8 @@ def error_message(error: HoldfastError) -> errors_pb2.Error:
 
 
 def error_result(error: HoldfastError) -> log_pb2.OpResult:
-    marked = error.marked if isinstance(error, RepeatedKeysError) else ()
-    return log_pb2.OpResult(error=error_message(error), marked=marked)
+    repeats = error.repeats if isinstance(error, RepeatedKeysError) else ()
+    return log_pb2.OpResult(error=error_message(error), marked=repeats)
 
 
 def topic_message(row: TopicRow) -> topics_pb2.Topic:

@@ -13,7 +13,7 @@ from itertools import islice
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.feature_levels import NEWEST_BATCH
-from holdfast.storage import archive, cursors, marks, partitions, producers, topics
+from holdfast.storage import archive, cursors, idempotency, partitions, producers, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -80,15 +80,15 @@ def plan_expiry(
     return log_pb2.Op(expire_producers=op)
 
 
-def plan_mark_expiry(
+def plan_idempotency_expiry(
     r: Reader, now_us: int, *, max_ops: int = MAX_OPS, limits: StateLimits | None = None
 ) -> list[log_pb2.Op]:
-    """Plan enough ExpireMarksOps to delete expired marks and to go on shortening, but at most ``max_ops``.
+    """Plan up to ``max_ops`` operations that delete expired idempotency entries and go on shortening.
 
     ``now_us`` must come from the log clock, because the operations use that clock.
     """
     step = (limits or StateLimits()).step_rows
-    expired = sum(1 for _ in islice(marks.expired(r, now_us), step * max_ops))
+    expired = sum(1 for _ in islice(idempotency.expired(r, now_us), step * max_ops))
     op = log_pb2.Op(expire_marks=log_pb2.ExpireMarksOp(limit=step))
     return [op] * max(-(-expired // step), cursors.shortening(r) is not None)
 

@@ -79,7 +79,7 @@ def next_row(
         state=state,
         due_us=due_us,
         first_failed_us=was.first_failed_us,
-        lane=item.lane or was.lane,
+        queue_id=item.lane or was.queue_id,
         errors=(*was.errors, (now_us, cut(item.error))) if item.error else was.errors,
         traceback=item.traceback if item.error else was.traceback,
         width=min(item.width, _MAX_COUNT) if state == State.SUSPECT else 0,

@@ -16,7 +16,7 @@ from holdfast.cluster.group_definition import DAY_MS
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.transact import LONGEST_KEEP_MS
 from holdfast.errors import InvalidArgumentError
-from holdfast.storage import flow_keys, marks, partitions, producers, retries, topics
+from holdfast.storage import flow_keys, idempotency, partitions, producers, retries, topics
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
 
@@ -77,15 +77,15 @@ def _retry(context: EntryContext, key: bytes) -> bool:
     return True
 
 
-def _mark(context: EntryContext, key: bytes) -> bool:
+def _idempotency_entry(context: EntryContext, key: bytes) -> bool:
     """Keep an idempotency key, or a transaction's answer, no longer than one that is stored now."""
-    topic_id = marks.topic_of(key)
-    if topic_id == marks.TRANSACTIONS:
+    topic_id = idempotency.topic_of(key)
+    if topic_id == idempotency.TRANSACTIONS:
         keep_ms = LONGEST_KEEP_MS
     else:
         topic = topics.read(context.w, topic_id)
         keep_ms = 0 if topic is None else topic.idempotency_ttl_ms
-    return marks.shorten(context.w, key, context.time_us + keep_ms * 1_000)
+    return idempotency.shorten(context.w, key, context.time_us + keep_ms * 1_000)
 
 
 #: The tables in the order of the steps, each with a function that rewinds a row and tells if it changed.
@@ -93,5 +93,5 @@ _TABLES: tuple[tuple[Table, Callable[[EntryContext, bytes], bool]], ...] = (
     (Table.PARTITIONS, _partition),
     (Table.RETRIES, _retry),
     (Table.PRODUCERS, _producer),
-    (Table.MARKS, _mark),
+    (Table.MARKS, _idempotency_entry),
 )

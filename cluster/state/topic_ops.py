@@ -15,9 +15,9 @@ from holdfast.cluster.state.archive_ops import expect_location
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.delays import TIMERS_CHANGED
 from holdfast.cluster.state.events import TopicCreated, TopicDeleted, TopicUpdated
+from holdfast.cluster.state.idempotency import begin_shortening
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.maintenance import purge_topic
-from holdfast.cluster.state.marks import begin_shortening
 from holdfast.cluster.state.missed import count_deletion, note_deletion
 from holdfast.cluster.state.results import topic_message
 from holdfast.cluster.state.schedules import check_unscheduled

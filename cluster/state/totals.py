@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.state.append import producers_remedy
+from holdfast.cluster.state.idempotency import too_many_keys_remedy
 from holdfast.cluster.state.limits import limits_of
-from holdfast.cluster.state.marks import marks_remedy
-from holdfast.storage import cursors, definitions, delayed, erasures, marks, producers, topics
+from holdfast.storage import cursors, definitions, delayed, erasures, idempotency, producers, topics
 from holdfast.storage.definitions import Kind
 from holdfast.storage.port import Reader, Table
 from holdfast.v1.monitoring_pb2 import LimitUse
@@ -18,7 +18,10 @@ def read_totals(r: Reader) -> list[LimitUse]:
     most = limits_of(level)
     routes, replays = definitions.count(r, Kind.ROUTE), definitions.count(r, Kind.REPLAY)
     flows = max(count(Table.FLOWS), count(Table.OFFSETS))
-    keys = max(cursors.marks_of(r, topic) for topic in (marks.TRANSACTIONS, *(row.id for row in rows)))
+    keys = max(
+        cursors.idempotency_entries(r, topic)
+        for topic in (idempotency.TRANSACTIONS, *(row.id for row in rows))
+    )
     totals = (
         ("topics", len(rows), most.max_topics, "delete unused topics"),
         ("partitions", sum(row.partitions for row in rows), most.max_partitions, "delete unused topics"),
@@ -26,8 +29,13 @@ def read_totals(r: Reader) -> list[LimitUse]:
         ("members", count(Table.MEMBERS), most.max_members, "run fewer workers, with more concurrency"),
         ("partitions_of_groups", flows, most.max_flows, "delete unused groups"),
         ("retrying_records", count(Table.RETRIES), most.max_retries, "fix the handlers that fail"),
-        ("idempotency_keys", marks.count(r), most.max_marks, marks_remedy(level)),
-        ("idempotency_keys_of_one_topic", keys, most.max_marks_per_topic, marks_remedy(level)),
+        ("idempotency_keys", idempotency.count(r), most.max_idempotency_keys, too_many_keys_remedy(level)),
+        (
+            "idempotency_keys_of_one_topic",
+            keys,
+            most.max_idempotency_keys_per_topic,
+            too_many_keys_remedy(level),
+        ),
         ("publishers_of_partitions", producers.count(r), most.max_producers, producers_remedy(level)),
         ("grants", count(Table.GRANTS), most.max_grants, "replace grants with patterns"),
         ("tokens", count(Table.TOKENS), most.max_tokens, "revoke unused and expired tokens"),

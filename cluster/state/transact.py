@@ -11,15 +11,15 @@ from collections.abc import Iterable
 
 from holdfast.cluster.names import HIDDEN_PREFIX, check_group_name, check_name, replay_of
 from holdfast.cluster.state import flow_rules
-from holdfast.cluster.state import marks as mark_rules
+from holdfast.cluster.state import idempotency as idempotency_rules
 from holdfast.cluster.state.append import Checked, check_append, store_append
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.delays import check_delays, store_delays
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.flow_rules import FlowEdit, open_flow, ranges_of
 from holdfast.cluster.state.group_view import stored, unknown_group
+from holdfast.cluster.state.idempotency import RepeatedKeysError
 from holdfast.cluster.state.lineage import note_copies
-from holdfast.cluster.state.marks import RepeatedKeysError
 from holdfast.cluster.state.route_ops import count_routed
 from holdfast.cluster.state.schemas import check_revision
 from holdfast.cluster.state.settle import check_not_erased
@@ -33,7 +33,7 @@ from holdfast.errors import (
     TransactionTooLargeError,
     UnknownTopicError,
 )
-from holdfast.storage import cursors, groups, marks
+from holdfast.storage import cursors, groups, idempotency
 from holdfast.v1 import log_pb2
 
 #: A transaction's answer may be kept for between a second and a day. The values are in milliseconds.
@@ -55,11 +55,12 @@ def transact(
         HoldfastError: refused, nothing was written.
         StorageError: the store failed.
     """
-    if len(op.transaction_id) != marks.DIGEST_BYTES:
+    if len(op.transaction_id) != idempotency.DIGEST_BYTES:
         raise _invalid(
-            "transaction_id", f"of a transaction has {len(op.transaction_id)} bytes, not {marks.DIGEST_BYTES}"
+            "transaction_id",
+            f"of a transaction has {len(op.transaction_id)} bytes, not {idempotency.DIGEST_BYTES}",
         )
-    known = marks.read_transaction(context.w, op.transaction_id, context.time_us)
+    known = idempotency.read_transaction(context.w, op.transaction_id, context.time_us)
     if known is not None:
         result = log_pb2.OpResult(transact=log_pb2.TransactResult.FromString(known))
         result.transact.repeated_call = True
@@ -72,7 +73,7 @@ def transact(
         check_delays(context, op.delays)
     for each in op.routed:
         check_name(each.route, what="route", field="routed")
-    mark_rules.check_room(context, marks.TRANSACTIONS, 1)
+    idempotency_rules.check_room(context, idempotency.TRANSACTIONS, 1)
     redriven = [
         flow.topic_id for each in op.consume if each.group.startswith(HIDDEN_PREFIX) for flow in each.flows
     ]
@@ -121,9 +122,9 @@ def _check_appends(
             checked.append((append, check_append(context, append, start, length)))
             check_revision(context.catalog.topic(context.w, append.topic_id), append.schema_revision)
         except RepeatedKeysError as error:
-            for mark in error.marked:
-                mark.batch += batches
-            repeated += error.marked
+            for repeat in error.repeats:
+                repeat.batch += batches
+            repeated += error.repeats
         start += length
         batches += len(append.batches)
     if start != blob_start + blob_length:
@@ -235,11 +236,11 @@ def _store(
     store_delays(context, op.delays, delayed_start, result.transact)
     for each in op.routed:
         count_routed(w, each.route, each.records)
-    mark_rules.make_room(context, 1)
+    idempotency_rules.make_room(context, 1)
     answer = result.transact.SerializeToString(deterministic=True)
     expires_us = context.time_us + op.keep_ms * 1_000
-    new = marks.write_transaction(w, op.transaction_id, expires_us, answer)
-    cursors.add_marks(w, marks.TRANSACTIONS, int(new))
+    new = idempotency.write_transaction(w, op.transaction_id, expires_us, answer)
+    cursors.add_idempotency_entries(w, idempotency.TRANSACTIONS, int(new))
     return result
 
 

@@ -36,7 +36,7 @@ class KeyedWrite(Protocol):
     def op(self) -> bytes:
         """Return the operation that stores the records that are not known duplicates."""
 
-    def repeated(self, marked: Sequence[log_pb2.MarkedRecord]) -> None:
+    def repeated(self, repeats: Sequence[log_pb2.MarkedRecord]) -> None:
         """Leave out the records that the log has already."""
 
 

@@ -128,7 +128,7 @@ class BrokerGauges:
     standbys: tuple[tuple[str, StandbyLag], ...] = ()
     groups: GroupsMoment = GroupsMoment()
     topics: TopicsMoment = TopicsMoment()
-    marks: int = 0
+    idempotency_entries: int = 0
     limits: tuple[tuple[str, float], ...] = ()
     unlisted_bytes: int = 0
     running_erasures: int = 0
@@ -359,7 +359,7 @@ GAUGES = (
         "holdfast.idempotency.marks",
         "{key}",
         "Idempotency keys that the leader remembers; 0 on other brokers",
-        lambda g: g.marks,
+        lambda g: g.idempotency_entries,
     ),
     _one(
         "holdfast.open_files", "{file}", "File descriptors that the broker has open", lambda g: g.open_files

@@ -31,7 +31,7 @@ from holdfast.rpc.telemetry.gauges import (
     TopicsMoment,
     TopicTimers,
 )
-from holdfast.storage import archive, changes, delayed, erasures, lineage, marks, partitions, topics
+from holdfast.storage import archive, changes, delayed, erasures, lineage, idempotency, partitions, topics
 from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
 from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2
@@ -186,7 +186,7 @@ def read_gauges(
         standbys=tuple((peer.node_id, peer.standby_lag) for peer in now.peers if peer.standby_lag),
         groups=moment,
         topics=of_topics,
-        marks=known,
+        idempotency_entries=known,
         limits=_limits(store) if leading else (),
         unlisted_bytes=_unlisted_bytes(store),
         running_erasures=running_erasures,
@@ -301,7 +301,7 @@ def _timers(store: Store) -> tuple[TopicTimers, ...]:
 
 def _of_topics(store: Store, sizes: Callable[[Reader], TopicsMoment]) -> tuple[int, TopicsMoment]:
     with store.read() as reader:
-        return marks.count(reader), sizes(reader)
+        return idempotency.count(reader), sizes(reader)
 
 
 class _Sizes:

@@ -10,7 +10,7 @@ from holdfast.records import encode_batch
 from holdfast.rpc.features.retention.job import Retention
 from holdfast.rpc.runtime.leader_jobs import Job
 from holdfast.rpc.settings import Maintenance
-from holdfast.storage import marks, producers
+from holdfast.storage import idempotency, producers
 from holdfast.storage.port import Table
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2, topics_pb2
 from tests.support.rpc_fakes import FakeEngine, Served, make_engine, make_node
@@ -110,11 +110,11 @@ async def test_idempotency_keys_whose_time_is_over_are_forgotten() -> None:
         clock.us = engine.time_us
         assert await retention(engine, clock).clean() == 0
         with engine.store.read() as reader:
-            assert marks.count(reader) == 4900
+            assert idempotency.count(reader) == 4900
         clock.us = engine.time_us = engine.time_us + 1_000_000
         assert await retention(engine, clock).clean() == 20
         with engine.store.read() as reader:
-            assert marks.count(reader) == 0
+            assert idempotency.count(reader) == 0
         assert await retention(engine, clock).clean() == 0
 
 

@@ -7,8 +7,8 @@ import pytest
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.machine import StateMachine
-from holdfast.cluster.state.retention import plan_mark_expiry
-from holdfast.storage import cursors, identity, journal, marks, snapshot
+from holdfast.cluster.state.retention import plan_idempotency_expiry
+from holdfast.storage import cursors, idempotency, identity, journal, snapshot
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table
 from holdfast.storage.snapshot import Importer
@@ -20,7 +20,7 @@ from tests.support.replica_kit import (
     append,
     delete,
     digest,
-    expire_marks,
+    expire_keys,
     keyed,
     marked,
     trim,
@@ -73,7 +73,7 @@ def test_records_without_a_key_are_never_repeats() -> None:
     assert acks(replica.do(keyed(topic_id, (0, "--")))) == [(0, 4, 2, False)]
     assert acks(replica.do(append(topic_id, [(0, 1), (1, 1)]))) == [(0, 6, 1, False), (1, 0, 1, False)]
     assert repeats(replica, keyed(topic_id, (0, "a"))) == [(0, 0, 0, 2)]
-    assert marks.count(replica.w) == cursors.marks_of(replica.w, topic_id) == 1
+    assert idempotency.count(replica.w) == cursors.idempotency_entries(replica.w, topic_id) == 1
 
 
 def test_keys_of_two_topics_are_independent() -> None:
@@ -93,7 +93,7 @@ def test_a_key_expires_by_stamped_time_to_the_microsecond() -> None:
     replica.time_us = stored_at + TTL_US - 1000
     assert acks(replica.do(keyed(topic_id, (1, "a")))) == [(1, 0, 1, False)]
     assert repeats(replica, keyed(topic_id, (0, "a"))) == [(0, 0, 1, 0)]
-    assert marks.count(replica.w) == replica.w.count(Table.MARK_AGES) == 1
+    assert idempotency.count(replica.w) == replica.w.count(Table.MARK_AGES) == 1
 
 
 def test_a_duplicate_does_not_extend_the_window_of_its_key() -> None:
@@ -153,7 +153,9 @@ def full(limits: StateLimits) -> tuple[Replica, int]:
 
 
 @pytest.mark.parametrize(
-    "limits", [StateLimits(max_marks_per_topic=10), StateLimits(max_marks=10)], ids=["topic", "all"]
+    "limits",
+    [StateLimits(max_idempotency_keys_per_topic=10), StateLimits(max_idempotency_keys=10)],
+    ids=["topic", "all"],
 )
 def test_new_keys_at_the_limit_are_refused_as_overloaded(limits: StateLimits) -> None:
     replica, topic_id = full(limits)
@@ -167,17 +169,17 @@ def test_new_keys_at_the_limit_are_refused_as_overloaded(limits: StateLimits) ->
     replica.do(append(topic_id))
     replica.time_us += TTL_US
     replica.do(keyed(topic_id, (0, "k")))
-    assert marks.count(replica.w) == 1
+    assert idempotency.count(replica.w) == 1
 
 
 def test_a_full_topic_leaves_the_others_alone() -> None:
-    replica, _ = full(StateLimits(max_marks_per_topic=10))
+    replica, _ = full(StateLimits(max_idempotency_keys_per_topic=10))
     other = replica.topic("u", 1, idempotency_ttl_ms=TTL_MS)
     replica.do(keyed(other, (0, "k")))
 
 
 def test_an_operation_with_more_keys_than_the_limit_is_refused() -> None:
-    replica, topic_id = with_topic(StateLimits(max_marks_per_topic=3))
+    replica, topic_id = with_topic(StateLimits(max_idempotency_keys_per_topic=3))
     assert replica.refused(keyed(topic_id, (0, "abcd")))[0] == "OVERLOADED"
     replica.do(keyed(topic_id, (0, "abc")))
 
@@ -187,11 +189,11 @@ def test_a_keyed_append_deletes_a_bounded_number_of_expired_entries() -> None:
     replica.do(keyed(topic_id, (0, "abcdefghijklmnopqrstuvwxyz")))
     replica.time_us += TTL_US
     replica.do(keyed(topic_id, (0, "ABC")))  # 2 x 3 + 8 of the 26
-    assert marks.count(replica.w) == cursors.marks_of(replica.w, topic_id) == 26 - 14 + 3
+    assert idempotency.count(replica.w) == cursors.idempotency_entries(replica.w, topic_id) == 26 - 14 + 3
     replica.do(append(topic_id))
-    assert marks.count(replica.w) == 15
+    assert idempotency.count(replica.w) == 15
     replica.do(keyed(topic_id, (0, "DE")))
-    assert marks.count(replica.w) == cursors.marks_of(replica.w, topic_id) == 5
+    assert idempotency.count(replica.w) == cursors.idempotency_entries(replica.w, topic_id) == 5
 
 
 def test_a_key_with_an_expired_but_undeleted_entry_is_new() -> None:
@@ -199,8 +201,8 @@ def test_a_key_with_an_expired_but_undeleted_entry_is_new() -> None:
     replica.do(keyed(topic_id, (0, "abcdefghijklmnopqrst")))
     replica.time_us += TTL_US
     assert acks(replica.do(keyed(topic_id, (0, "t")))) == [(0, 20, 1, False)]
-    assert marks.count(replica.w) == replica.w.count(Table.MARK_AGES) == 20 - 10
-    assert cursors.marks_of(replica.w, topic_id) == 10
+    assert idempotency.count(replica.w) == replica.w.count(Table.MARK_AGES) == 20 - 10
+    assert cursors.idempotency_entries(replica.w, topic_id) == 10
 
 
 # -- expiry -----------------------------------------------------------------------------
@@ -209,15 +211,15 @@ def test_a_key_with_an_expired_but_undeleted_entry_is_new() -> None:
 def test_expiry_works_in_steps_and_reports_when_more_is_left() -> None:
     replica, topic_id = with_topic(StateLimits(step_rows=4))
     replica.do(keyed(topic_id, (0, "abcdefghij")))
-    assert not replica.do(expire_marks()).more
-    assert marks.count(replica.w) == 10
+    assert not replica.do(expire_keys()).more
+    assert idempotency.count(replica.w) == 10
     replica.time_us += TTL_US
-    assert replica.do(expire_marks()).more
-    assert marks.count(replica.w) == 6
-    assert replica.do(expire_marks(limit=1)).more
-    assert replica.do(expire_marks()).more
-    assert not replica.do(expire_marks()).more
-    assert marks.count(replica.w) == replica.w.count(Table.MARK_AGES) == 0
+    assert replica.do(expire_keys()).more
+    assert idempotency.count(replica.w) == 6
+    assert replica.do(expire_keys(limit=1)).more
+    assert replica.do(expire_keys()).more
+    assert not replica.do(expire_keys()).more
+    assert idempotency.count(replica.w) == replica.w.count(Table.MARK_AGES) == 0
     assert not list(replica.w.scan(Table.CURSORS))
 
 
@@ -227,10 +229,10 @@ def test_idempotency_entries_of_a_deleted_topic_expire() -> None:
     replica.do(delete("t"))
     again = replica.topic("t", 1, idempotency_ttl_ms=TTL_MS)
     replica.do(keyed(again, (0, "ab")))
-    assert marks.count(replica.w) == 4
+    assert idempotency.count(replica.w) == 4
     replica.time_us += TTL_US
-    replica.do(expire_marks())
-    assert marks.count(replica.w) == 0
+    replica.do(expire_keys())
+    assert idempotency.count(replica.w) == 0
     assert not list(replica.w.scan(Table.CURSORS))
 
 
@@ -239,13 +241,13 @@ def test_the_leader_plans_expiry_in_bounded_operations() -> None:
     replica.do(keyed(topic_id, (0, "abcdefghij")))
     now = replica.time_us
     limits = StateLimits(step_rows=4)
-    assert plan_mark_expiry(replica.w, now + TTL_US - 1, limits=limits) == []
-    ops = plan_mark_expiry(replica.w, now + TTL_US, limits=limits)
+    assert plan_idempotency_expiry(replica.w, now + TTL_US - 1, limits=limits) == []
+    ops = plan_idempotency_expiry(replica.w, now + TTL_US, limits=limits)
     assert [op.expire_marks.limit for op in ops] == [4, 4, 4]
-    assert len(plan_mark_expiry(replica.w, now + TTL_US, limits=limits, max_ops=2)) == 2
+    assert len(plan_idempotency_expiry(replica.w, now + TTL_US, limits=limits, max_ops=2)) == 2
     replica.time_us = now + TTL_US
     replica.run(*map(encode_op, ops))
-    assert marks.count(replica.w) == 0
+    assert idempotency.count(replica.w) == 0
 
 
 # -- what outlives a process ------------------------------------------------------------
@@ -280,7 +282,9 @@ def test_a_snapshot_includes_the_keys() -> None:
     assert journal.read_meta(copy.w).applied_index == journal.read_meta(replica.w).applied_index
     assert copy.dump() == replica.dump()
     assert repeats(copy, keyed(topic_id, (0, "ab"))) == [(0, 0, 0, 0), (0, 1, 1, 0)]
-    assert marks.read(copy.w, topic_id, digest("a"), T0) == marks.read(replica.w, topic_id, digest("a"), T0)
+    assert idempotency.read(copy.w, topic_id, digest("a"), T0) == idempotency.read(
+        replica.w, topic_id, digest("a"), T0
+    )
 
 
 @pytest.mark.parametrize(("level", "left"), [(5, 7), (6, 0)])
@@ -293,7 +297,7 @@ def test_stored_keys_follow_a_shorter_window_or_a_deletion(remedy: bytes, level:
         replica.do(keyed(topic_id, (0, "abcdefg")))
     replica.do(remedy)
     for _ in range(2):
-        while ops := plan_mark_expiry(replica.w, replica.time_us, limits=limits):
+        while ops := plan_idempotency_expiry(replica.w, replica.time_us, limits=limits):
             replica.run(*map(encode_op, ops))
         replica.time_us += TTL_US
-    assert [cursors.marks_of(replica.w, topic_id) for topic_id in ids] == [7, left, 7]
+    assert [cursors.idempotency_entries(replica.w, topic_id) for topic_id in ids] == [7, left, 7]

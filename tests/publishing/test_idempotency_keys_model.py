@@ -11,11 +11,11 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from holdfast.cluster.commands import encode_entry
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.storage import cursors, marks
+from holdfast.storage import cursors, idempotency
 from holdfast.storage.port import Table
-from tests.support.replica_kit import Replica, acks, digest, expire_marks, keyed, marked, update
+from tests.support.replica_kit import Replica, acks, digest, expire_keys, keyed, marked, update
 
-LIMITS = StateLimits(max_marks_per_topic=14, max_marks=20, step_rows=3)
+LIMITS = StateLimits(max_idempotency_keys_per_topic=14, max_idempotency_keys=20, step_rows=3)
 TOPICS = {1: "a", 2: "b"}
 WINDOWS_MS = (1_000, 3_000, 10_000)
 KEYS = st.text("abcdefghijklmnopqr-", min_size=1, max_size=5)
@@ -83,8 +83,8 @@ class Model:
         after = self.copy()
         after.forget(now, 2 * len(seen) + 8)
         if (
-            after.count(topic) + len(seen) > LIMITS.max_marks_per_topic
-            or len(after.rows) + len(seen) > LIMITS.max_marks
+            after.count(topic) + len(seen) > LIMITS.max_idempotency_keys_per_topic
+            or len(after.rows) + len(seen) > LIMITS.max_idempotency_keys
         ):
             return "OVERLOADED", []
         self.rows = after.rows
@@ -98,7 +98,7 @@ class Model:
         return "", found
 
 
-class MarksAgainstADictionary(RuleBasedStateMachine):
+class EntriesAgainstADictionary(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.replica = Replica(LIMITS)
@@ -131,7 +131,7 @@ class MarksAgainstADictionary(RuleBasedStateMachine):
 
     @rule(limit=st.integers(0, 5))
     def expire(self, limit: int) -> None:
-        result = self.replica.do(expire_marks(limit))
+        result = self.replica.do(expire_keys(limit))
         self.model.shorten(self.now)
         self.model.forget(self.now, min(limit, LIMITS.step_rows))
         assert result.more == bool(self.model.expired(self.now, 1))
@@ -147,7 +147,7 @@ class MarksAgainstADictionary(RuleBasedStateMachine):
     def lose_a_turn(self) -> None:
         self.replica.store.commit()
         kept = len(self.replica.entries)
-        self.replica.run(keyed(1, (0, "xyz")), expire_marks(), keyed(2, (1, "xyz")))
+        self.replica.run(keyed(1, (0, "xyz")), expire_keys(), keyed(2, (1, "xyz")))
         self.replica.store.abort()
         self.replica.machine.reset()
         del self.replica.entries[kept:]
@@ -157,13 +157,15 @@ class MarksAgainstADictionary(RuleBasedStateMachine):
         w = self.replica.w
         rows = self.model.rows
         for (topic, key), (expires, partition, offset) in rows.items():
-            assert marks.read(w, topic, digest(key), 0) == marks.Mark(expires, partition, offset)
-        assert marks.count(w) == w.count(Table.MARK_AGES) == len(rows)
-        assert list(marks.expired(w, 1 << 62)) == sorted(
+            assert idempotency.read(w, topic, digest(key), 0) == idempotency.IdempotencyEntry(
+                expires, partition, offset
+            )
+        assert idempotency.count(w) == w.count(Table.MARK_AGES) == len(rows)
+        assert list(idempotency.expired(w, 1 << 62)) == sorted(
             (expires, topic, digest(key)) for (topic, key), (expires, _, _) in rows.items()
         )
         for topic in TOPICS:
-            assert cursors.marks_of(w, topic) == self.model.count(topic)
+            assert cursors.idempotency_entries(w, topic) == self.model.count(topic)
 
     def teardown(self) -> None:
         """Another replica, with other turns, comes to the same."""
@@ -176,8 +178,8 @@ class MarksAgainstADictionary(RuleBasedStateMachine):
         assert second.dump() == self.replica.dump()
 
 
-TestMarksAgainstADictionary = pytest.mark.slow(MarksAgainstADictionary.TestCase)
-TestMarksAgainstADictionary.settings = settings(max_examples=80, stateful_step_count=40, deadline=None)
+TestEntriesAgainstADictionary = pytest.mark.slow(EntriesAgainstADictionary.TestCase)
+TestEntriesAgainstADictionary.settings = settings(max_examples=80, stateful_step_count=40, deadline=None)
 
 
 def test_operations_of_one_entry_see_each_others_keys() -> None:

@@ -398,7 +398,7 @@ async def test_only_the_leader_reports_the_number_of_known_keys() -> None:
 
         def told(role: Role) -> int:
             status = replace(engine.status(), role=role)
-            return read_gauges(engine.store, lambda: status, served.admission, lambda: ()).marks
+            return read_gauges(engine.store, lambda: status, served.admission, lambda: ()).idempotency_entries
 
         assert (told(Role.LEADER), told(Role.FOLLOWER)) == (3, 0)
 

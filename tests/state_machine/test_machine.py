@@ -51,7 +51,7 @@ def test_an_entry_that_does_not_decode_is_an_error_for_each_operation(entry: byt
 
 def every_kind() -> bytes:
     """An entry that touches all there is."""
-    dying = flow(retries=[item(2, REJECT, dead=True), item(1, PARK, delay_ms=5, error="why", lane=7)])
+    dying = flow(retries=[item(2, REJECT, dead=True), item(1, PARK, delay_ms=5, error="why", queue_id=7)])
     return encode_entry(
         T0,
         [

@@ -6,7 +6,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.log.lag import LagReader
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.retention import plan_trims
-from holdfast.storage import marks, partitions, producers
+from holdfast.storage import idempotency, partitions, producers
 from holdfast.storage.digests import recompute_digest
 from holdfast.storage.retries import NEVER_US
 from holdfast.v1 import log_pb2
@@ -84,8 +84,8 @@ def test_retries_keys_and_producers_return_and_a_repeat_changes_nothing():
     assert (rows.pop(0), rows.pop(6).due_us) == (untouched, NEVER_US)
     assert [row.due_us <= now for row in rows.values()] == [True] * 5
     for key in "abcdef":
-        assert marks.read(replica.w, topic_id, digest(key), now + 59 * SECOND) is not None
-    assert len(list(marks.expired(replica.w, now + 60 * SECOND))) == 6
+        assert idempotency.read(replica.w, topic_id, digest(key), now + 59 * SECOND) is not None
+    assert len(list(idempotency.expired(replica.w, now + 60 * SECOND))) == 6
     assert all(producers.read(replica.w, topic_id, n, 7).last_time_us <= now for n in range(4))
     before = replica.dump()
     rewind(replica)

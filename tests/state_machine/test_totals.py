@@ -46,7 +46,7 @@ def test_a_finding_begins_at_80_percent(used, levels):
 def test_ten_times_the_ordinary_loads_fit_and_older_levels_name_the_upgrade(level, monkeypatch):
     replica = Replica(level=level)
     topic_id = replica.topic("t", 1, idempotency_ttl_ms=86_400_000)
-    cursors.add_marks(replica.w, topic_id, 120 * 86_400)
+    cursors.add_idempotency_entries(replica.w, topic_id, 120 * 86_400)
     monkeypatch.setattr(producers, "count", lambda _: 17 * 7 * 86_400)
     for result in replica.run(keyed(topic_id, (0, "a")), append(topic_id, [(0, 1)], producer=7)).results:
         assert result.HasField("error") == ("holdfast cluster upgrade" in result.error.message) == (level < 6)

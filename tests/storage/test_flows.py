@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast.errors import StorageError
-from holdfast.storage import acks, bits, cursors, flow_keys, flows, groups, marks, members, retries
+from holdfast.storage import acks, bits, cursors, flow_keys, flows, groups, idempotency, members, retries
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table, Writer
 
@@ -64,7 +64,7 @@ rows = st.builds(
     state=st.sampled_from(retries.State),
     due_us=st.one_of(times, st.just(retries.NEVER_US)),
     first_failed_us=times,
-    lane=st.integers(0, (1 << 64) - 1),
+    queue_id=st.integers(0, (1 << 64) - 1),
     errors=st.lists(st.tuples(times, texts), max_size=8).map(tuple),
 )
 
@@ -79,7 +79,7 @@ def test_a_retry_row_round_trips_except_for_truncated_errors(row: retries.RetryR
     assert found is not None
     kept = tuple((at, retries.cut(text)) for at, text in row.errors[-retries.MAX_ERRORS :])
     assert found == retries.RetryRow(
-        row.attempts, row.losses, row.state, row.due_us, row.first_failed_us, row.lane, kept
+        row.attempts, row.losses, row.state, row.due_us, row.first_failed_us, row.queue_id, kept
     )
     assert all(len(text.encode()) <= retries.MAX_ERROR_BYTES for _, text in found.errors)
     (value,) = (v for _, v in w.scan(Table.RETRIES))
@@ -137,26 +137,26 @@ def test_empty_rows_are_deleted() -> None:
     acks.write(w, b"flow", 0, 0)
     cursors.set_sweep(w, b"x")
     cursors.set_sweep(w, b"")
-    cursors.add_marks(w, 1, 2)
-    cursors.add_marks(w, 1, -2)
+    cursors.add_idempotency_entries(w, 1, 2)
+    cursors.add_idempotency_entries(w, 1, -2)
     assert [w.count(table) for table in (Table.FLOWS, Table.ACKS, Table.CURSORS)] == [0, 0, 0]
     assert flows.read(w, "g", 1, 0) == flows.EMPTY
-    assert (cursors.sweep_at(w), cursors.marks_of(w, 1)) == (b"", 0)
+    assert (cursors.sweep_at(w), cursors.idempotency_entries(w, 1)) == (b"", 0)
 
 
 def test_the_sweep_cursor_and_the_counts_of_idempotency_entries_are_stored() -> None:
     w = MemoryStore().writer()
     cursors.set_sweep(w, b"there")
-    cursors.add_marks(w, 1, 2)
-    cursors.add_marks(w, 1, 3)
-    cursors.add_marks(w, 2, 1)
+    cursors.add_idempotency_entries(w, 1, 2)
+    cursors.add_idempotency_entries(w, 1, 3)
+    cursors.add_idempotency_entries(w, 2, 1)
     assert cursors.sweep_at(w) == b"there"
-    assert [cursors.marks_of(w, topic) for topic in (0, 1, 2)] == [0, 5, 1]
+    assert [cursors.idempotency_entries(w, topic) for topic in (0, 1, 2)] == [0, 5, 1]
 
 
 operations = st.lists(
     st.tuples(
-        st.sampled_from(("mark", "transaction", "expire")),
+        st.sampled_from(("key", "transaction", "expire")),
         st.integers(0, 5),
         st.integers(1, 2),
         st.integers(0, 30),
@@ -171,25 +171,27 @@ def test_idempotency_entries_agree_with_a_dictionary_model(steps: list[tuple[str
     model: dict[tuple[int, bytes], tuple[int, int]] = {}
     for now, (kind, key, topic, ttl) in enumerate(steps):
         digest = bytes([key]) * 16
-        if kind == "mark":
-            marks.write(w, topic, digest, marks.Mark(now + ttl, topic, now))
+        if kind == "key":
+            idempotency.write(w, topic, digest, idempotency.IdempotencyEntry(now + ttl, topic, now))
             model[topic, digest] = (now + ttl, now)
         elif kind == "transaction":
-            marks.write_transaction(w, digest, now + ttl, b"%d" % now)
+            idempotency.write_transaction(w, digest, now + ttl, b"%d" % now)
             model[0, digest] = (now + ttl, now)
         else:
             over = sorted((at, *place) for place, (at, _) in model.items() if at <= now)
-            assert marks.expire(w, now, key) == [topic for _, topic, _ in over[:key]]
+            assert idempotency.expire(w, now, key) == [topic for _, topic, _ in over[:key]]
             for _, topic_id, digest in over[:key]:
                 del model[topic_id, digest]
         for (topic_id, digest), (expires, at) in model.items():
             if topic_id:
-                found = marks.read(w, topic_id, digest, now)
-                assert found == (marks.Mark(expires, topic_id, at) if expires > now else None)
+                found = idempotency.read(w, topic_id, digest, now)
+                assert found == (
+                    idempotency.IdempotencyEntry(expires, topic_id, at) if expires > now else None
+                )
             else:
-                answer = marks.read_transaction(w, digest, now)
+                answer = idempotency.read_transaction(w, digest, now)
                 assert answer == (b"%d" % at if expires > now else None)
-        assert marks.count(w) == len(model) == w.count(Table.MARK_AGES)
+        assert idempotency.count(w) == len(model) == w.count(Table.MARK_AGES)
 
 
 def test_a_group_row_grows_only_when_the_group_is_defined() -> None:
@@ -212,7 +214,7 @@ def test_a_group_row_grows_only_when_the_group_is_defined() -> None:
         (Table.MEMBERS, flow_keys.group_prefix("g") + b"m", lambda w: members.read(w, "g", "m")),
         (Table.RETRIES, b"f" + bytes(8), lambda w: retries.read(w, b"f", 0)),
         (Table.ACKS, b"f" + bytes(8), lambda w: acks.read(w, b"f", 0)),
-        (Table.MARKS, bytes(4) + b"d" * 16, lambda w: marks.read(w, 0, b"d" * 16, 0)),
+        (Table.MARKS, bytes(4) + b"d" * 16, lambda w: idempotency.read(w, 0, b"d" * 16, 0)),
     ],
 )
 def test_a_row_of_the_wrong_length_raises(table: Table, key: bytes, read: Callable[[Writer], object]) -> None:

@@ -22,6 +22,11 @@ from holdfast.v1 import log_pb2
 
 #: Log entries behind the applied one that a replica keeps though no partition refers to them.
 KEPT = 20
+#: Releases up to 0.8 have other names for these limits.
+_FORMER_NAMES = {
+    "max_idempotency_keys": "max_marks",
+    "max_idempotency_keys_per_topic": "max_marks_per_topic",
+}
 
 
 class History(msgspec.Struct):
@@ -65,7 +70,9 @@ class Follower:
 
     def __init__(self, limits: Mapping[str, int], content: bytes = b"") -> None:
         self.store = MemoryStore()
-        self.machine = StateMachine(StateLimits(**limits) if limits else None)
+        self.machine = StateMachine(
+            StateLimits(**{_name_in_release(name): n for name, n in limits.items()}) if limits else None
+        )
         self._rows: dict[tuple[str, bytes], bytes] = {}
         identity.write_identity(self.w, "c", "n1")
         if content:
@@ -104,6 +111,11 @@ class Follower:
             return b"".join(snapshot.export(reader))
 
 
+def _name_in_release(limit: str) -> str:
+    """Return the name that a limit has in the release that this runs with."""
+    return limit if hasattr(StateLimits(), limit) else _FORMER_NAMES[limit]
+
+
 def _without_text(result: log_pb2.OpResult) -> bytes:
     """A result but for the wording of its error, which is for people and no part of the state."""
     told = log_pb2.OpResult()
@@ -122,7 +134,8 @@ def report(histories: Iterable[History]) -> Report:
     # From release 0.6 on, the limits depend on the feature level.
     limits_of = getattr(import_module("holdfast.cluster.state.limits"), "limits_of", None)
     own = limits_of(import_module("holdfast.cluster.levels").LATEST) if limits_of else StateLimits()
-    return Report(asdict(own), outcomes)
+    present_names = {former: name for name, former in _FORMER_NAMES.items()}
+    return Report({present_names.get(name, name): n for name, n in asdict(own).items()}, outcomes)
 
 
 if __name__ == "__main__":

@@ -36,7 +36,7 @@ class ModelBroker:
         self.batches: list[list[tuple[int, bytes]]] = [[] for _ in range(partitions)]
         self.rows: dict[tuple[int, int], Row] = {}
         #: Idempotency key -> where its record is.
-        self.marks: dict[bytes, tuple[int, int]] = {}
+        self.idempotency_entries: dict[bytes, tuple[int, int]] = {}
 
     #: The next request comes from a stream its client has left.
     ghostly = False
@@ -85,11 +85,11 @@ class ModelBroker:
             raise RecordTooLargeError("poison")
         response = bus_pb2.PublishResponse()
         for record, key in zip(request.records, request.idempotency_keys, strict=True):
-            known = self.marks.get(key)
+            known = self.idempotency_entries.get(key)
             if known is None:
-                self.marks[key] = (0, len(self.logs[0]))
+                self.idempotency_entries[key] = (0, len(self.logs[0]))
                 self.logs[0].append(record.value)
-            partition, offset = self.marks[key]
+            partition, offset = self.idempotency_entries[key]
             response.positions.add(partition=partition, offset=offset, duplicate=known is not None)
         return response
 

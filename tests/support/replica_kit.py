@@ -159,8 +159,8 @@ def keyed(topic_id: int, *batches: tuple[int, str], producer: int = 0, fill: byt
     blobs = []
     for partition, keys in batches:
         blob = encode_batch([fill] * len(keys))
-        marks = b"".join(map(digest, keys))
-        op.batches.add(partition=partition, count=len(keys), length=len(blob), marks=marks)
+        digests = b"".join(map(digest, keys))
+        op.batches.add(partition=partition, count=len(keys), length=len(blob), marks=digests)
         blobs.append(blob)
     return encode_op(log_pb2.Op(append=op), blobs)
 
@@ -170,7 +170,7 @@ def marked(result: log_pb2.OpResult) -> list[tuple[int, int, int, int]]:
     return [(m.batch, m.index, m.partition, m.offset) for m in result.marked]
 
 
-def expire_marks(limit: int = 100) -> bytes:
+def expire_keys(limit: int = 100) -> bytes:
     return encode_op(log_pb2.Op(expire_marks=log_pb2.ExpireMarksOp(limit=limit)))
 
 

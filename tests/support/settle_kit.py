@@ -70,7 +70,7 @@ def item(
     *,
     delay_ms: int | None = None,
     error: str = "",
-    lane: int = 0,
+    queue_id: int = 0,
     dead: bool = False,
 ) -> log_pb2.RetryItem:
     return log_pb2.RetryItem(
@@ -78,7 +78,7 @@ def item(
         cause=cause,  # type: ignore[arg-type]
         delay_ms=delay_ms,
         error=error,
-        lane=lane,
+        lane=queue_id,
         dead=dead,
     )
 

@@ -31,7 +31,7 @@ def transaction(
     *,
     fences: Mapping[tuple[str, int, int], int] | None = None,
     keep_ms: int = KEEP_MS,
-    marks: Mapping[bytes, bytes] | None = None,
+    digests: Mapping[bytes, bytes] | None = None,
 ) -> bytes:
     """A framed operation.
 
@@ -40,7 +40,7 @@ def transaction(
         appends: per topic, the values of each partition.
         consume: per group, the offsets of each partition.
         fences: by group, topic and partition; 0 where none is given.
-        marks: digest by value, of the records that have an idempotency key.
+        digests: by value, of the records that have an idempotency key.
     """
     op = log_pb2.TransactOp(transaction_id=number.to_bytes(16, "big"), keep_ms=keep_ms)
     blobs = []
@@ -48,12 +48,12 @@ def transaction(
         append = op.appends.add(topic_id=topic_id)
         for partition, values in batches.items():
             blob = encode_batch(values)
-            digests = [(marks or {}).get(value, bytes(16)) for value in values]
+            found = [(digests or {}).get(value, bytes(16)) for value in values]
             append.batches.add(
                 partition=partition,
                 count=len(values),
                 length=len(blob),
-                marks=b"".join(digests) if any(map(any, digests)) else b"",
+                marks=b"".join(found) if any(map(any, found)) else b"",
             )
             blobs.append(blob)
     for group, places in consume:

@@ -59,7 +59,7 @@ def test_events_and_gauges_reach_the_prometheus_text() -> None:
                     (telemetry.GroupLag("billing", "orders", 1, 42, 7.5, 3, 2, 1, 2, 6.5),),
                     (telemetry.GroupMembers("billing", 4, 9, 8, 5),), 6,
                 ),
-                marks=7,
+                idempotency_entries=7,
             )
         )  # fmt: skip
         made.sink(rpc.PublishHandled("orders", 10, 1000, 0.002, "", 17))

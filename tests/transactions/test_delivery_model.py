@@ -25,7 +25,7 @@ from holdfast.errors import (
     OverloadedError,
     from_reason,
 )
-from holdfast.storage import flows, groups, marks
+from holdfast.storage import flows, groups, idempotency
 from holdfast.v1 import bus_pb2, log_pb2
 from tests.support.live_kit import GROUP, Place
 from tests.support.live_model import KEY, NONE, PARTITION, PARTITIONS, Model, Worker
@@ -117,7 +117,7 @@ class Transacting(Model):
         return message
 
     def is_known(self, deal: Deal) -> bool:
-        return self.world.read(lambda r: marks.read_transaction(r, deal.id, 0)) is not None
+        return self.world.read(lambda r: idempotency.read_transaction(r, deal.id, 0)) is not None
 
     def told(self, deal: Deal, *, done: bool) -> None:
         """The member hears what became of it."""

@@ -18,13 +18,13 @@ from holdfast.storage import (
     flow_keys,
     flows,
     groups,
+    idempotency,
     journal,
-    marks,
     partitions,
     references,
 )
 from holdfast.storage.flows import FlowRow
-from holdfast.storage.marks import TRANSACTIONS
+from holdfast.storage.idempotency import TRANSACTIONS
 from holdfast.storage.port import Table
 from holdfast.v1 import bus_pb2, log_pb2
 from tests.support.replica_kit import Replica, append, commit, delete, trim
@@ -72,7 +72,7 @@ def test_a_transaction_appends_and_consumes_atomically(replica: Replica) -> None
     assert [item.topic for item in result.transact.appends] == ["b", "a"]
     assert (floor(replica), settled(replica)) == (2, [4])
     assert (floor(replica, 1), settled(replica, 1)) == (0, [2])
-    assert cursors.marks_of(replica.w, TRANSACTIONS) == 1
+    assert cursors.idempotency_entries(replica.w, TRANSACTIONS) == 1
 
 
 def test_appends_mark_their_partitions_and_count_their_references(replica: Replica) -> None:
@@ -246,7 +246,7 @@ def test_a_repeat_is_recognised_until_keep_ms_ends(replica: Replica) -> None:
     replica.time_us += 2_000
     assert replica.refused(op)[0] == "ALREADY_SETTLED"
     assert not replica.do(transaction(1, [(2, {0: [b"y"]})])).transact.repeated_call
-    assert cursors.marks_of(replica.w, TRANSACTIONS) == marks.count(replica.w) == 1
+    assert cursors.idempotency_entries(replica.w, TRANSACTIONS) == idempotency.count(replica.w) == 1
 
 
 def test_a_repeat_within_one_entry_is_stored_once(replica: Replica) -> None:
@@ -265,14 +265,14 @@ def test_the_repeat_of_a_transaction_that_only_consumes_is_recognised(replica: R
 
 
 def test_transactions_remembered_are_bounded() -> None:
-    replica = prepared(Replica(StateLimits(max_marks_per_topic=2)))
+    replica = prepared(Replica(StateLimits(max_idempotency_keys_per_topic=2)))
     for number in (1, 2):
         replica.do(transaction(number, [(2, {0: [b"x"]})], keep_ms=1_000))
     assert replica.refused(transaction(3, [(2, {0: [b"x"]})]))[0] == "OVERLOADED"
     assert replica.do(transaction(1, [(2, {0: [b"x"]})])).transact.repeated_call
     replica.time_us += 1_000_000
     replica.do(transaction(3, [(2, {0: [b"x"]})]))
-    assert marks.count(replica.w) == 1, "and the expired ones are gone"
+    assert idempotency.count(replica.w) == 1, "and the expired ones are gone"
 
 
 # -- idempotency keys ----------------------------------------------------------
@@ -280,12 +280,12 @@ def test_transactions_remembered_are_bounded() -> None:
 
 def test_duplicate_keys_refuse_the_transaction_and_are_listed_for_all_batches(replica: Replica) -> None:
     known = {b"x": b"k" * 16, b"y": b"l" * 16}
-    replica.do(transaction(1, [(2, {0: [b"x", b"y"]})], marks=known))
+    replica.do(transaction(1, [(2, {0: [b"x", b"y"]})], digests=known))
     op = transaction(
         2,
         [(1, {0: [b"a"], 1: [b"b"]}), (2, {0: [b"new", b"y"], 1: [b"x"]})],
         [("g", {(1, 0): {0}})],
-        marks=known,
+        digests=known,
     )
     before = replica.dump()
     (result,) = replica.run(op).results
@@ -371,7 +371,7 @@ def test_a_crash_at_any_write_leaves_nothing_of_it(replica: Replica) -> None:
         2,
         [(2, {0: [b"x", b"y"], 1: [b"z"]}), (1, {0: [b"w"]})],
         [("g", {(1, 0): {0, 1, 2, 5}, (1, 1): {7}}), ("_dead/a", {(1, 0): {0}})],
-        marks={b"x": b"k" * 16},
+        digests={b"x": b"k" * 16},
     )
     entry = encode_entry(replica.time_us, [op])
     index = journal.read_meta(replica.w).last_index + 1

@@ -19,19 +19,19 @@ from holdfast.storage import (
     flow_keys,
     flows,
     groups,
-    marks,
+    idempotency,
     partitions,
     references,
     retries,
 )
 from holdfast.storage.flows import FlowRow
-from holdfast.storage.marks import TRANSACTIONS
+from holdfast.storage.idempotency import TRANSACTIONS
 from holdfast.storage.port import Table
 from holdfast.storage.retries import RetryRow, State
 from tests.support.replica_kit import Replica, append, commit, create, trim
 from tests.support.transact_kit import Place, offsets_of, transaction
 
-LIMITS = StateLimits(step_rows=4, scan_rows=4, max_marks_per_topic=8)
+LIMITS = StateLimits(step_rows=4, scan_rows=4, max_idempotency_keys_per_topic=8)
 KEEP_MS = 1_000
 TOPICS = ("a", "b")
 PARTITIONS = 2
@@ -216,7 +216,7 @@ class Transactions(RuleBasedStateMachine):
                     reasons.add("OFFSET_OUT_OF_RANGE")
                 if offsets & flow.settled:
                     reasons.add("ALREADY_SETTLED")
-        if sum(done.expires_us > now for done in self.done.values()) >= LIMITS.max_marks_per_topic:
+        if sum(done.expires_us > now for done in self.done.values()) >= LIMITS.max_idempotency_keys_per_topic:
             reasons.add("OVERLOADED")
         return reasons
 
@@ -277,8 +277,10 @@ class Transactions(RuleBasedStateMachine):
     @invariant()
     def idempotency_entries_are_counted_and_bounded(self) -> None:
         w = self.replica.w
-        assert cursors.marks_of(w, TRANSACTIONS) == marks.count(w) == w.count(Table.MARK_AGES)
-        assert marks.count(w) <= LIMITS.max_marks_per_topic
+        assert (
+            cursors.idempotency_entries(w, TRANSACTIONS) == idempotency.count(w) == w.count(Table.MARK_AGES)
+        )
+        assert idempotency.count(w) <= LIMITS.max_idempotency_keys_per_topic
 
     @invariant()
     def references_are_counted(self) -> None:

@@ -34,8 +34,8 @@ from holdfast.storage import (
     flow_keys,
     flows,
     groups,
+    idempotency,
     journal,
-    marks,
     members,
     partitions,
     quotas,
@@ -166,9 +166,9 @@ def _groups(writer: Writer) -> None:
         writer, flow, 2, retries.RetryRow(2, 1, retries.State.WAITING, START_US + 9, START_US, 5, errors)
     )
     members.write(writer, "h", "member-1", members.MemberRow("worker", True, 30_000, START_US))
-    marks.write(writer, 1, b"d" * 16, marks.Mark(START_US + 60, 1, 0))
-    marks.write_transaction(writer, b"t" * 16, START_US + 60, b"answer")
-    cursors.add_marks(writer, 1, 1)
+    idempotency.write(writer, 1, b"d" * 16, idempotency.IdempotencyEntry(START_US + 60, 1, 0))
+    idempotency.write_transaction(writer, b"t" * 16, START_US + 60, b"answer")
+    cursors.add_idempotency_entries(writer, 1, 1)
     cursors.set_sweep(writer, flow)
 
 

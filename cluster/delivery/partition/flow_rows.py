@@ -137,7 +137,7 @@ class FlowRows(ABC):
                 self.unfail(offset)
         for offset, row in stored.items():
             if offset not in self.window and offset not in charged:
-                self.result(offset, row.attempts, row.state, row.due_us, row.lane, row.width)
+                self.result(offset, row.attempts, row.state, row.due_us, row.queue_id, row.width)
 
     def seek(self, floor: int) -> None:
         """Move the flow to a new position: forget acks and retries, and void all leases.

@@ -90,7 +90,7 @@ class Retrying:
     def load(self, rows: Iterable[tuple[int, RetryRow]]) -> None:
         """Replace all rows with the stored ones."""
         self._rows = {
-            offset: Retry(row.attempts, row.state, row.due_us, row.lane, width=row.width)
+            offset: Retry(row.attempts, row.state, row.due_us, row.queue_id, width=row.width)
             for offset, row in sorted(rows)
         }
         self._offsets = list(self._rows)

@@ -16,7 +16,7 @@ from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.delivery.log.retention_losses import AtRisk, at_risk, losses
 from holdfast.cluster.results import Role
 from holdfast.cluster.state.change_retention import plan_change_expiry
-from holdfast.cluster.state.retention import plan_expiry, plan_mark_expiry, plan_trims
+from holdfast.cluster.state.retention import plan_expiry, plan_idempotency_expiry, plan_trims
 from holdfast.cluster.state.sweep import plan_sweep
 from holdfast.common.feature_levels import MISSED
 from holdfast.errors import StorageError
@@ -76,7 +76,7 @@ class Retention(Job):
             if not trimmed:
                 break
             proposed += trimmed
-        proposed += await self._expire_producers() + await self._expire_marks()
+        proposed += await self._expire_producers() + await self._expire_idempotency_entries()
         return proposed + await self._sweep() + await self._expire_changes()
 
     async def _expire_changes(self) -> int:
@@ -140,10 +140,10 @@ class Retention(Job):
             logger.warning("retention cannot tell whether it removes records that a group needs: %s", error)
             return []
 
-    async def _expire_marks(self) -> int:
+    async def _expire_idempotency_entries(self) -> int:
         proposed = 0
         while proposed < _MAX_STEPS:
-            ops = await asyncio.to_thread(self._plan_mark_expiry)
+            ops = await asyncio.to_thread(self._plan_idempotency_expiry)
             if not ops or self._bridge.progress.role is not Role.LEADER:
                 break
             for op in ops:
@@ -193,9 +193,9 @@ class Retention(Job):
         with self._store.read() as reader:
             return plan_trims(reader, times.wall_us, log_us=times.log_us, after=self._after, max_ops=_PLANNED)
 
-    def _plan_mark_expiry(self) -> list[log_pb2.Op]:
+    def _plan_idempotency_expiry(self) -> list[log_pb2.Op]:
         with self._store.read() as reader:
-            return plan_mark_expiry(reader, self._bridge.stamp_us())
+            return plan_idempotency_expiry(reader, self._bridge.stamp_us())
 
     def _plan_sweep(self) -> tuple[log_pb2.Op | None, bytes]:
         with self._store.read() as reader:

@@ -29,7 +29,7 @@ from holdfast.rpc.services.groups.record_trail import RecordTrail, fill_place
 from holdfast.rpc.services.groups.retries import fill_retry
 from holdfast.rpc.services.groups.service import check_number
 from holdfast.rpc.services.publish.keyed_publish import digest_of
-from holdfast.storage import groups, marks, partitions, topics
+from holdfast.storage import groups, idempotency, partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import State
 from holdfast.storage.topics import TopicRow
@@ -110,11 +110,11 @@ class FindRecordService(Service):
             raise unknown_topic(request.topic)
         if request.idempotency_key:
             digest = digest_of(topic.id, request.idempotency_key)
-            mark = marks.read(reader, topic.id, digest, self._bridge.stamp_us())
-            if mark is None:
+            entry = idempotency.read(reader, topic.id, digest, self._bridge.stamp_us())
+            if entry is None:
                 why = "remembers no record of this key" if topic.idempotency_ttl_ms else "takes no such keys"
                 raise invalid("idempotency_key", f"{request.topic} {why}")
-            return RecordLocation(topic, mark.partition, mark.offset)
+            return RecordLocation(topic, entry.partition, entry.offset)
         check_number(topic, request.partition)
         state = partitions.read_state(reader, topic.id, request.partition)
         end = 0 if state is None else state.next_offset

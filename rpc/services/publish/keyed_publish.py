@@ -18,7 +18,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.errors import InternalError
 from holdfast.records import decode_batch, encode_batch
 from holdfast.rpc.node.status import invalid
-from holdfast.storage.marks import NO_DIGEST
+from holdfast.storage.idempotency import NO_DIGEST
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2
 
 #: An idempotency key has at most this size, because it is an identifier and not a payload.
@@ -50,7 +50,7 @@ class Part(NamedTuple):
     """Holds one batch of the request.
 
     Attributes:
-        facts: as in the operation, marks included.
+        facts: as in the operation, with the packed digests.
         data: a serialised RecordBatch.
         callers: the number in the request of each record.
         digests: the digest of each record's key.
@@ -138,12 +138,12 @@ class KeyedPublish:
         append, batches = self.append()
         return encode_op(log_pb2.Op(append=append), batches)
 
-    def repeated(self, marked: Iterable[log_pb2.MarkedRecord]) -> None:
+    def repeated(self, repeats: Iterable[log_pb2.MarkedRecord]) -> None:
         """Remove the records for which the operation was refused, because they are already stored."""
         found: set[int] = set()
-        for mark in marked:
-            number = self._parts[mark.batch].callers[mark.index]
-            self._places[number] = Placement(mark.partition, mark.offset, True)
+        for repeat in repeats:
+            number = self._parts[repeat.batch].callers[repeat.index]
+            self._places[number] = Placement(repeat.partition, repeat.offset, True)
             found.add(number)
         if not found:
             raise InternalError("a publish was refused for its idempotency keys, and none was named")

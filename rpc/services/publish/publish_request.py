@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.ports import Clock
-from holdfast.cluster.state.marks import takes_no_keys
+from holdfast.cluster.state.idempotency import takes_no_keys
 from holdfast.errors import RecordTooLargeError, UnknownPartitionError
 from holdfast.records import BatchLimits, check_batch, encode_batch, partition_for
 from holdfast.rpc.node.status import invalid

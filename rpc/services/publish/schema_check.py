@@ -15,7 +15,7 @@ from holdfast.rpc.node.status import to_wire
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.publish.keyed_publish import KeyedPublish, digest_of
 from holdfast.rpc.services.publish.publish_request import Parsed
-from holdfast.storage import marks, producers
+from holdfast.storage import idempotency, producers
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, records_pb2
 
@@ -155,7 +155,7 @@ class SchemaCheck:
                 )
             if batch.idempotency_keys and (key := batch.idempotency_keys[position]):
                 digest = digest_of(topic_id, key)
-                if marks.read(reader, topic_id, digest, node.bridge.stamp_us()) is not None:
+                if idempotency.read(reader, topic_id, digest, node.bridge.stamp_us()) is not None:
                     self._invalid_repeats.add(digest)
                     return True
         return False

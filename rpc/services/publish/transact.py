@@ -45,7 +45,7 @@ from holdfast.rpc.services.publish.publish_request import Parsed, PublishEncoder
 from holdfast.rpc.services.publish.publish_traces import traced_by_headers
 from holdfast.rpc.services.publish.schema_check import SchemaCheck, check_record
 from holdfast.rpc.services.publish.transact_request import Transaction, as_publish, check_request, too_large
-from holdfast.storage import flows, groups, marks
+from holdfast.storage import flows, groups, idempotency
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, log_pb2
@@ -325,7 +325,7 @@ class TransactService(Service):
         By then, the session no longer holds its records, and its topics may be gone.
         """
         with self._store.read() as reader:
-            known = marks.read_transaction(reader, request.transaction_id, 0)
+            known = idempotency.read_transaction(reader, request.transaction_id, 0)
             if known is None:
                 return None
             result = log_pb2.TransactResult.FromString(known)
@@ -375,8 +375,10 @@ def _priority(topics: Iterable[TopicRow | None]) -> Priority:
 def _recall(
     reader: Reader, transaction: Transaction, result: log_pb2.TransactResult
 ) -> bus_pb2.TransactResponse:
-    # Pass time 0 so that expired marks are found too, because expiry matters only for new records.
-    return transaction.recalled(result, lambda topic_id, digest: marks.read(reader, topic_id, digest, 0))
+    # Pass time 0 so that expired entries are found too, because expiry matters only for new records.
+    return transaction.recalled(
+        result, lambda topic_id, digest: idempotency.read(reader, topic_id, digest, 0)
+    )
 
 
 def _settle_places(

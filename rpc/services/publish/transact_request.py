@@ -13,14 +13,14 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.publish.delay_request import encode_delays, name_outcomes
 from holdfast.rpc.services.publish.keyed_publish import KeyedPublish
 from holdfast.rpc.services.publish.publish_request import PublishEncoder, TopicFacts
-from holdfast.storage.marks import DIGEST_BYTES, NO_DIGEST, Mark
+from holdfast.storage.idempotency import DIGEST_BYTES, NO_DIGEST, IdempotencyEntry
 from holdfast.v1 import bus_pb2, log_pb2
 
 #: A repeated call gets the first call's answer for this many milliseconds, which outlasts a client's retries.
 KEEP_MS = 60_000
 
 #: This function finds the stored record of an idempotency key, by topic id and digest.
-Find = Callable[[int, bytes], Mark | None]
+Find = Callable[[int, bytes], IdempotencyEntry | None]
 
 
 def check_request(request: bus_pb2.TransactRequest, limits: StateLimits) -> None:
@@ -142,24 +142,24 @@ class Transaction:
         transact.delays.extend(self._delays)
         return encode_op(op, batches + self._delayed_records)
 
-    def repeated(self, marked: Sequence[log_pb2.MarkedRecord]) -> None:
+    def repeated(self, repeats: Sequence[log_pb2.MarkedRecord]) -> None:
         """Leave out the records for which the operation was refused, because they are stored.
 
         Raises:
             DuplicateKeysError: a part is left, and the caller wants all or nothing.
         """
-        if not marked:
+        if not repeats:
             raise InternalError("a transaction was refused for its idempotency keys, and none was named")
         first = 0
         for keyed in self._waiting():
             count = len(keyed.parts)
-            own = [_counted_from(mark, first) for mark in marked if first <= mark.batch < first + count]
+            own = [_counted_from(each, first) for each in repeats if first <= each.batch < first + count]
             if own:
                 keyed.repeated(own)
             first += count
         if self._request.refuse_partial_repeat and self.left:
             raise DuplicateKeysError(
-                f"nothing was stored, because {len(marked)} of the {sum(self.records)} records have "
+                f"nothing was stored, because {len(repeats)} of the {sum(self.records)} records have "
                 "idempotency keys that were used before; use a new key for different records"
             )
 
@@ -225,9 +225,9 @@ def too_large(what: str, size: int, limit: int) -> HoldfastError:
     )
 
 
-def _counted_from(mark: log_pb2.MarkedRecord, first: int) -> log_pb2.MarkedRecord:
+def _counted_from(repeat: log_pb2.MarkedRecord, first: int) -> log_pb2.MarkedRecord:
     return log_pb2.MarkedRecord(
-        batch=mark.batch - first, index=mark.index, partition=mark.partition, offset=mark.offset
+        batch=repeat.batch - first, index=repeat.index, partition=repeat.partition, offset=repeat.offset
     )
 
 
@@ -236,18 +236,18 @@ def _place_again(
 ) -> bool:
     """Find out what of a topic's records ``acks`` are about, and what was stored before; False: not known."""
     stored = {ack.partition: range(ack.base_offset, ack.base_offset + ack.count) for ack in acks}
-    marked = []
+    repeats = []
     for number, part in enumerate(keyed.parts):
         for index, digest in enumerate(part.digests):
-            mark = find(topic_id, digest) if digest != NO_DIGEST else None
-            if mark is not None and mark.offset not in stored.get(mark.partition, ()):
-                marked.append(
+            entry = find(topic_id, digest) if digest != NO_DIGEST else None
+            if entry is not None and entry.offset not in stored.get(entry.partition, ()):
+                repeats.append(
                     log_pb2.MarkedRecord(
-                        batch=number, index=index, partition=mark.partition, offset=mark.offset
+                        batch=number, index=index, partition=entry.partition, offset=entry.offset
                     )
                 )
-    if marked:
-        keyed.repeated(marked)
+    if repeats:
+        keyed.repeated(repeats)
     left = [(part.facts.partition, part.facts.count) for part in keyed.parts]
     if left != [(ack.partition, ack.count) for ack in acks]:
         return False

@@ -286,7 +286,7 @@ def test_a_failed_record_is_redelivered_exactly_after_its_retry_delay() -> None:
     world.settle_down()
     assert a.settled() == {number: []}
     row = world.retries()[0]
-    assert (row.attempts, row.state, row.lane != 0) == (1, State.WAITING, True)
+    assert (row.attempts, row.state, row.queue_id != 0) == (1, State.WAITING, True)
     assert [text for _, text in row.errors] == ["db down"]
     due_s = (row.due_us - T0) / 1e6
     world.advance(due_s - world.now - 0.001)

@@ -36,7 +36,7 @@ def make(limits: StateLimits | None = None) -> Replica:
     replica.do(grow(1, 0, 100))
     replica.do(grow(1, 1, 100))
     define(replica, "g", max_attempts=0)
-    replica.do(settle("g", flow(retries=[item(0, error="why", lane=9)])))
+    replica.do(settle("g", flow(retries=[item(0, error="why", queue_id=9)])))
     parked = [item(0, PARK), item(2, PARK, delay_ms=60_000), *[item(n, PARK) for n in (4, 5, 6)]]
     replica.do(settle("g", flow(retries=[*parked, item(1), item(3, LOST)])))
     return replica
@@ -60,7 +60,7 @@ def test_a_restore_makes_parked_records_due(replica: Replica) -> None:
         assert (after[offset].state, after[offset].due_us) == (State.WAITING, replica.time_us)
         assert after[offset].errors == before[offset].errors
         assert after[offset].first_failed_us == before[offset].first_failed_us
-    assert (after[0].attempts, after[0].lane) == (1, 9)
+    assert (after[0].attempts, after[0].queue_id) == (1, 9)
     again = replica.dump()
     assert states(replica.do(restore("g", flow(offsets=range(6))))) == []
     assert replica.dump() == again
@@ -111,7 +111,7 @@ def test_a_restore_scans_a_bounded_number_of_rows() -> None:
     replica.do(restore("g", flow(runs=[4, 100 - 4])))
 
 
-def test_a_restore_marks_its_group_as_changed(replica: Replica) -> None:
+def test_a_restore_idempotency_entries_its_group_as_changed(replica: Replica) -> None:
     assert replica.run(restore("g", flow(runs=[1, 1]))).groups_changed == set()  # nothing there is parked
     assert replica.run(restore("g", flow(runs=[2, 1]))).groups_changed == {"g"}
 

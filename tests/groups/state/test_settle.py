@@ -257,7 +257,9 @@ def test_the_first_failure_creates_a_retry_row(
     losses: int,
 ) -> None:
     definition = define(replica, "g", dead="dead", max_attempts=3)
-    result = replica.do(settle("g", flow(retries=[item(5, cause, delay_ms=delay_ms, error="why", lane=77)])))
+    result = replica.do(
+        settle("g", flow(retries=[item(5, cause, delay_ms=delay_ms, error="why", queue_id=77)]))
+    )
     if wait_ms == "backoff":
         wait_ms = backoff_ms(definition, identity("g", T, 0, 5), 1)
         assert 900 <= wait_ms <= 1_100
@@ -271,14 +273,14 @@ def test_the_first_failure_creates_a_retry_row(
 
 
 def test_an_unparked_record_is_due_at_once(replica: Replica) -> None:
-    replica.do(settle("g", flow(retries=[item(5, lane=3, error="a")])))
+    replica.do(settle("g", flow(retries=[item(5, queue_id=3, error="a")])))
     replica.do(settle("g", flow(retries=[item(5, PARK, error="b")])))
     parked = waiting(replica.w, "g")[5]
     assert (parked.attempts, parked.state, parked.due_us) == (1, State.PARKED_FOR_GOOD, NEVER_US)
     result = replica.do(settle("g", flow(retries=[item(5, LET_GO)])))
     assert states(result) == [(5, 1, WAITING)]
     row = waiting(replica.w, "g")[5]
-    assert (row.due_us, row.lane) == (replica.time_us, 3)
+    assert (row.due_us, row.queue_id) == (replica.time_us, 3)
     assert [text for _, text in row.errors] == ["a", "b"]
 
 

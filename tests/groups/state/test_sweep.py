@@ -170,7 +170,7 @@ def test_the_digest_of_groups_is_that_of_their_rows() -> None:
     seen.add(groups.digest(one.w))
     one.do(settle("g", flow(retries=[item(5)])))
     seen.add(groups.digest(one.w))
-    cursors.add_marks(one.w, 1, 1)
+    cursors.add_idempotency_entries(one.w, 1, 1)
     seen.add(groups.digest(one.w))
     # Bytes that move from the key to the value make another row.
     one.w.put(Table.MEMBERS, b"ab", b"c")

@@ -24,8 +24,8 @@ from holdfast.errors import (
     MalformedBatchError,
     OverloadedError,
 )
-from holdfast.storage import cursors, marks, topics
-from holdfast.storage.marks import DIGEST_BYTES, NO_DIGEST, Mark
+from holdfast.storage import cursors, idempotency, topics
+from holdfast.storage.idempotency import DIGEST_BYTES, NO_DIGEST, IdempotencyEntry
 from holdfast.storage.topics import TopicRow
 from holdfast.text.advice import idempotency_ttl_advice
 from holdfast.v1 import bus_pb2, log_pb2
@@ -33,9 +33,9 @@ from holdfast.v1 import bus_pb2, log_pb2
 #: The offset reported for a key whose first occurrence is in the same operation.
 NOT_STORED_YET = -1
 
-#: An operation that writes marks also deletes expired ones, so that cleanup keeps up with any rate. It
-#: deletes up to ``_PURGED_PER_MARK`` for each new mark, plus ``_PURGED_BESIDE``.
-_PURGED_PER_MARK = 2
+#: An operation that writes idempotency entries also deletes expired ones, so that cleanup keeps up with any
+#: rate. It deletes up to ``_PURGED_PER_ENTRY`` for each new entry, plus ``_PURGED_BESIDE``.
+_PURGED_PER_ENTRY = 2
 _PURGED_BESIDE = 8
 _FULL_RETRY_MS = 1000
 
@@ -44,16 +44,16 @@ class RepeatedKeysError(DuplicateKeysError):
     """Refuses an append because some of its idempotency keys are known. Nothing was written.
 
     Attributes:
-        marked: which records, and where they were stored; ``NOT_STORED_YET`` for the second
+        repeats: which records, and where they were stored; ``NOT_STORED_YET`` for the second
             record of a key within the operation.
     """
 
-    def __init__(self, marked: Sequence[log_pb2.MarkedRecord]) -> None:
-        super().__init__(f"{len(marked)} records were stored before under their idempotency keys")
-        self.marked = marked
+    def __init__(self, repeats: Sequence[log_pb2.MarkedRecord]) -> None:
+        super().__init__(f"{len(repeats)} records were stored before under their idempotency keys")
+        self.repeats = repeats
 
 
-def check_marks(context: EntryContext, topic: TopicRow, op: log_pb2.AppendOp) -> None:
+def check_idempotency_keys(context: EntryContext, topic: TopicRow, op: log_pb2.AppendOp) -> None:
     """Check that all idempotency keys of an append are new, and that there is room to store them.
 
     Raises:
@@ -72,92 +72,96 @@ def check_marks(context: EntryContext, topic: TopicRow, op: log_pb2.AppendOp) ->
         raise takes_no_keys(topic.name)
     w, now_us, topic_id = context.w, context.time_us, topic.id
     first: dict[bytes, int] = {}
-    marked: list[log_pb2.MarkedRecord] = []
+    repeats: list[log_pb2.MarkedRecord] = []
     for number, batch in enumerate(op.batches):
         for index, digest in _digests(batch):
             partition, offset = first.get(digest, -1), NOT_STORED_YET
             if partition < 0:
                 first[digest] = batch.partition
-                mark = marks.read(w, topic_id, digest, now_us)
-                if mark is None:
+                entry = idempotency.read(w, topic_id, digest, now_us)
+                if entry is None:
                     continue
-                partition, offset = mark.partition, mark.offset
-            marked.append(log_pb2.MarkedRecord(batch=number, index=index, partition=partition, offset=offset))
-    if marked:
-        raise RepeatedKeysError(marked)
+                partition, offset = entry.partition, entry.offset
+            repeats.append(
+                log_pb2.MarkedRecord(batch=number, index=index, partition=partition, offset=offset)
+            )
+    if repeats:
+        raise RepeatedKeysError(repeats)
     check_room(context, topic_id, len(first))
 
 
 def check_room(context: EntryContext, topic_id: int, wanted: int) -> None:
-    """Check that ``wanted`` more marks fit, counting those that ``make_room`` will delete.
+    """Check that ``wanted`` more idempotency entries fit, counting those that ``make_room`` will delete.
 
     Raises:
-        OverloadedError: the marks do not fit until others expire.
+        OverloadedError: the entries do not fit until others expire.
     """
     w, limits = context.w, context.limits
-    of_topic = cursors.marks_of(w, topic_id) + wanted - limits.max_marks_per_topic
-    of_all = marks.count(w) + wanted - limits.max_marks
+    of_topic = cursors.idempotency_entries(w, topic_id) + wanted - limits.max_idempotency_keys_per_topic
+    of_all = idempotency.count(w) + wanted - limits.max_idempotency_keys
     if of_topic <= 0 and of_all <= 0:
         return
-    expired = [found for _, found, _ in islice(marks.expired(w, context.time_us), _purged(wanted))]
-    if of_topic > expired.count(topic_id) or of_all > len(expired):
-        bound = limits.max_marks_per_topic if of_topic > expired.count(topic_id) else limits.max_marks
+    expired = [found for _, found, _ in islice(idempotency.expired(w, context.time_us), _purged(wanted))]
+    is_topic_full = of_topic > expired.count(topic_id)
+    if is_topic_full or of_all > len(expired):
+        bound = limits.max_idempotency_keys_per_topic if is_topic_full else limits.max_idempotency_keys
         raise OverloadedError(
-            f"{bound} idempotency keys are remembered, which is the limit; {marks_remedy(context.level)}",
+            f"{bound} idempotency keys are remembered, which is the limit; "
+            f"{too_many_keys_remedy(context.level)}",
             metadata={"limit": str(bound)},
             retry_after_ms=_FULL_RETRY_MS,
         )
 
 
-def marks_remedy(level: int) -> str:
+def too_many_keys_remedy(level: int) -> str:
     """Say what helps when the cluster remembers too many idempotency keys."""
     return UPGRADE_REMEDY if level < WIDE_LIMITS.level else "shorten idempotency_ttl_ms of the busiest topics"
 
 
-def store_marks(
+def store_idempotency_entries(
     context: EntryContext, topic: TopicRow, op: log_pb2.AppendOp, acks: Iterable[bus_pb2.PartitionAck]
 ) -> None:
     """Store the position of each record with an idempotency key. ``acks`` has one item per batch."""
     w, topic_id = context.w, topic.id
     expires_us = context.time_us + topic.idempotency_ttl_ms * 1000
     new = [
-        (digest, Mark(expires_us, batch.partition, ack.base_offset + index))
+        (digest, IdempotencyEntry(expires_us, batch.partition, ack.base_offset + index))
         for batch, ack in zip(op.batches, acks, strict=True)
         for index, digest in _digests(batch)
     ]
     make_room(context, len(new))
-    added = sum([marks.write(w, topic_id, digest, mark) for digest, mark in new])
-    cursors.add_marks(w, topic_id, added)
+    added = sum([idempotency.write(w, topic_id, digest, entry) for digest, entry in new])
+    cursors.add_idempotency_entries(w, topic_id, added)
 
 
 def make_room(context: EntryContext, wanted: int) -> None:
-    """Delete expired marks, a bounded number, before ``wanted`` are written."""
+    """Delete expired idempotency entries, a bounded number, before ``wanted`` are written."""
     _forget(context, _purged(wanted))
 
 
-def expire_marks(context: EntryContext, op: log_pb2.ExpireMarksOp) -> log_pb2.OpResult:
-    """Delete up to ``step_rows`` expired marks. Idle topics need this, as no append cleans them up."""
+def expire_idempotency_entries(context: EntryContext, op: log_pb2.ExpireMarksOp) -> log_pb2.OpResult:
+    """Delete up to ``step_rows`` expired idempotency entries, for idle topics, which no append cleans up."""
     _shorten(context)
     _forget(context, min(op.limit, context.limits.step_rows))
-    left = next(marks.expired(context.w, context.time_us), None)
+    left = next(idempotency.expired(context.w, context.time_us), None)
     return log_pb2.OpResult(more=left is not None)
 
 
 def begin_shortening(context: EntryContext, topic_id: int) -> None:
-    """Have the next ExpireMarksOps apply a topic's shorter window, or its deletion, to its stored marks."""
-    if context.level >= WIDE_LIMITS.level and cursors.marks_of(context.w, topic_id):
+    """Have the next ExpireMarksOps apply a topic's shorter window, or its deletion, to its stored keys."""
+    if context.level >= WIDE_LIMITS.level and cursors.idempotency_entries(context.w, topic_id):
         cursors.set_shortening(context.w, topic_id, NO_DIGEST)
 
 
 def _shorten(context: EntryContext) -> None:
-    """Keep the next ``step_rows`` marks no longer than a new one. A mark does not tell its own age."""
+    """Keep the next ``step_rows`` idempotency entries no longer than a new one, as none tells its age."""
     w, step = context.w, context.limits.step_rows
     if context.level < WIDE_LIMITS.level or (position := cursors.shortening(w)) is None:
         return
     topic = topics.read(w, position[0])
-    keys = list(islice(marks.keys_from(w, *position), step + 1))
+    keys = list(islice(idempotency.keys_from(w, *position), step + 1))
     for key in keys[:step]:
-        marks.shorten(w, key, context.time_us + (topic.idempotency_ttl_ms * 1000 if topic else 0))
+        idempotency.shorten(w, key, context.time_us + (topic.idempotency_ttl_ms * 1000 if topic else 0))
     cursors.set_shortening(w, position[0], keys[step][-DIGEST_BYTES:] if len(keys) > step else b"")
 
 
@@ -168,13 +172,13 @@ def takes_no_keys(topic: str) -> FailedPreconditionError:
 
 
 def _purged(wanted: int) -> int:
-    return _PURGED_PER_MARK * wanted + _PURGED_BESIDE
+    return _PURGED_PER_ENTRY * wanted + _PURGED_BESIDE
 
 
 def _forget(context: EntryContext, limit: int) -> None:
-    forgotten = Counter(marks.expire(context.w, context.time_us, limit))
+    forgotten = Counter(idempotency.expire(context.w, context.time_us, limit))
     for topic_id, count in forgotten.items():
-        cursors.add_marks(context.w, topic_id, -count)
+        cursors.add_idempotency_entries(context.w, topic_id, -count)
 
 
 def _digests(batch: log_pb2.AppendBatch) -> Iterator[tuple[int, bytes]]:

@@ -1,8 +1,8 @@
-"""Stores marks, by which repeated idempotency keys and transactions are recognised until they expire.
+"""Stores idempotency entries, by which repeated keys and transactions are recognised until they expire.
 
-A topic's mark holds the position of the record with that idempotency key. Marks under the unused topic id 0
-hold the results of transactions. A second table orders marks by expiry. All times come from log entries, so
-every replica expires the same marks.
+A topic's entry holds the position of the record with that idempotency key. Entries under the unused topic
+id 0 hold the results of transactions. A second table orders the entries by expiry. All times are stamped in
+the log, so every replica expires the same entries.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ _EXPIRY = struct.Struct(">q")
 DIGEST_BYTES = 16
 #: The digest of a record without a key.
 NO_DIGEST = bytes(DIGEST_BYTES)
-#: The topic id under which the marks of transactions are stored.
+#: The topic id under which the entries of transactions are stored.
 TRANSACTIONS = 0
 
 
-class Mark(msgspec.Struct, frozen=True, gc=False):
+class IdempotencyEntry(msgspec.Struct, frozen=True, gc=False):
     """Says where the record of an idempotency key lies, and when the key expires."""
 
     expires_us: int
@@ -35,21 +35,21 @@ class Mark(msgspec.Struct, frozen=True, gc=False):
     offset: int
 
 
-def read(r: Reader, topic_id: int, digest: bytes, now_us: int) -> Mark | None:
-    """Return the mark of a key, or None if it is missing or has expired by ``now_us``."""
+def read(r: Reader, topic_id: int, digest: bytes, now_us: int) -> IdempotencyEntry | None:
+    """Return the entry of a key, or None if it is missing or has expired by ``now_us``."""
     value = r.get(Table.MARKS, _KEY.pack(topic_id, digest))
     if value is None:
         return None
     if len(value) != _PLACE.size:
-        raise StorageError("the mark of an idempotency key has the wrong length")
-    mark = Mark(*_PLACE.unpack(value))
-    return mark if mark.expires_us > now_us else None
+        raise StorageError("the entry of an idempotency key has the wrong length")
+    entry = IdempotencyEntry(*_PLACE.unpack(value))
+    return entry if entry.expires_us > now_us else None
 
 
-def write(w: Writer, topic_id: int, digest: bytes, mark: Mark) -> bool:
-    """Store a key's mark, replacing an expired one. Return True if the row is new."""
-    value = _PLACE.pack(mark.expires_us, mark.partition, mark.offset)
-    return _put(w, topic_id, digest, mark.expires_us, value)
+def write(w: Writer, topic_id: int, digest: bytes, entry: IdempotencyEntry) -> bool:
+    """Store a key's entry, replacing an expired one. Return True if the row is new."""
+    value = _PLACE.pack(entry.expires_us, entry.partition, entry.offset)
+    return _put(w, topic_id, digest, entry.expires_us, value)
 
 
 def read_transaction(r: Reader, transaction_id: bytes, now_us: int) -> bytes | None:
@@ -66,13 +66,13 @@ def write_transaction(w: Writer, transaction_id: bytes, expires_us: int, answer:
 
 
 def expired(r: Reader, now_us: int) -> Iterator[tuple[int, int, bytes]]:
-    """Yield ``(expires_us, topic id, digest)`` for each expired mark, earliest expiry first."""
+    """Yield ``(expires_us, topic id, digest)`` for each expired entry, earliest expiry first."""
     for key in r.scan_keys(Table.MARK_AGES, b"", _AGE.pack(now_us + 1, 0, NO_DIGEST)):
         yield _AGE.unpack(key)
 
 
 def expire(w: Writer, now_us: int, limit: int) -> list[int]:
-    """Delete up to ``limit`` expired marks, and return the topic id of each."""
+    """Delete up to ``limit`` expired entries, and return the topic id of each."""
     doomed: list[tuple[int, int, bytes]] = []
     if limit > 0:
         for found in expired(w, now_us):
@@ -86,18 +86,18 @@ def expire(w: Writer, now_us: int, limit: int) -> list[int]:
 
 
 def keys_from(r: Reader, topic_id: int, digest: bytes) -> Iterator[bytes]:
-    """Yield the keys of a topic's marks in ``Table.MARKS``, from a digest on."""
+    """Yield the keys of a topic's entries in ``Table.MARKS``, from a digest on."""
     return r.scan_keys(Table.MARKS, _KEY.pack(topic_id, digest), _KEY.pack(topic_id + 1, NO_DIGEST))
 
 
 def topic_of(key: bytes) -> int:
-    """Return the topic id of the mark with this key in ``Table.MARKS``."""
+    """Return the topic id of the entry with this key in ``Table.MARKS``."""
     topic_id: int = _KEY.unpack(key)[0]
     return topic_id
 
 
 def shorten(w: Writer, key: bytes, expires_us: int) -> bool:
-    """Make the mark with this key in ``Table.MARKS`` expire no later than then; tell whether it changed."""
+    """Make the entry with this key in ``Table.MARKS`` expire no later than then; tell whether it changed."""
     value = w.get(Table.MARKS, key)
     if value is None or _EXPIRY.unpack_from(value)[0] <= expires_us:
         return False
@@ -107,7 +107,7 @@ def shorten(w: Writer, key: bytes, expires_us: int) -> bool:
 
 
 def count(r: Reader) -> int:
-    """Count the marks of all topics and transactions."""
+    """Count the entries of all topics and transactions."""
     return r.count(Table.MARKS)
 
 
