@@ -32,7 +32,7 @@ from holdfast.storage.leaderships import Leadership
 from holdfast.storage.port import Reader, Store, Table
 
 _BASE = Command(NO_OP, b"")
-_MARK_BYTES = 1 << 20
+_SAMPLE_BYTES = 1 << 20
 #: Small commands take several times their size in memory, so the cache limits their number too.
 _CACHE_ENTRIES = 16_384
 
@@ -116,7 +116,7 @@ class StoreJournal:
         self._last = (_BASE, self.last_index, self.last_term)
         # About once per MiB, the journal notes an entry's index together with the value of ``appended_bytes``
         # at that entry.
-        self._marks: deque[tuple[int, int]] = deque()
+        self._samples: deque[tuple[int, int]] = deque()
         #: Bytes of the commands that were appended since the journal was loaded.
         self.appended_bytes = 0
         #: True if the open transaction must become durable before acks and votes are sent.
@@ -253,8 +253,8 @@ class StoreJournal:
             self._note_configurations([*self._notes, StoredConfiguration(index, data)])
         self._remember(index, command)
         self.appended_bytes += len(data)
-        if not self._marks or self.appended_bytes - self._marks[-1][1] >= _MARK_BYTES:
-            self._marks.append((index, self.appended_bytes))
+        if not self._samples or self.appended_bytes - self._samples[-1][1] >= _SAMPLE_BYTES:
+            self._samples.append((index, self.appended_bytes))
 
     def __len__(self) -> int:
         return self.last_index - self.base_index + 1
@@ -299,8 +299,8 @@ class StoreJournal:
         self.last_index = index - 1
         self._cache_low = min(self._cache_low, index)
         self.durable_index = min(self.durable_index, self.last_index)
-        while self._marks and self._marks[-1][0] >= index:
-            self._marks.pop()
+        while self._samples and self._samples[-1][0] >= index:
+            self._samples.pop()
         keep = bisect_left(self._starts, index)
         if keep < len(self._starts):
             del self._starts[keep:]
@@ -449,9 +449,9 @@ class StoreJournal:
         wanted = self.appended_bytes - size
         if wanted <= 0:
             return self.base_index
-        marks = self._marks
-        at = bisect_right(marks, wanted, key=lambda mark: mark[1])
-        return marks[at - 1][0] if at else self.base_index
+        samples = self._samples
+        at = bisect_right(samples, wanted, key=lambda sample: sample[1])
+        return samples[at - 1][0] if at else self.base_index
 
     def configuration_applied(self, index: int) -> StoredConfiguration:
         """Return the configuration at ``index``, which is being applied, and drop older notes."""
@@ -522,8 +522,8 @@ class StoreJournal:
             del self._terms[:keep]
             self._starts[0] = to_index
             self.base_index = to_index
-            while len(self._marks) > 1 and self._marks[1][0] <= to_index:
-                self._marks.popleft()
+            while len(self._samples) > 1 and self._samples[1][0] <= to_index:
+                self._samples.popleft()
         return visited
 
     def _remember(self, index: int, command: Command) -> None:

@@ -121,7 +121,7 @@ def test_the_age_of_a_delivery_stays_roughly_right_in_bounded_memory():
     for second in range(1, 5_001):
         times.note(second, float(second))
     assert times.of(0) is None
-    assert len(times._marks) <= 48
+    assert len(times._periods) <= 48
     for lease in range(1, 4_990):
         assert 0.6 <= (5_001 - times.of(lease)) / (5_001 - lease) <= 1
 

@@ -22,7 +22,7 @@ SHORT = 16
 
 @pytest.fixture(autouse=True)
 def _measure_small_logs(monkeypatch):
-    monkeypatch.setattr("holdfast.cluster.raft.journal._MARK_BYTES", 500)
+    monkeypatch.setattr("holdfast.cluster.raft.journal._SAMPLE_BYTES", 500)
 
 
 def add_standby(sim, name):

@@ -100,7 +100,7 @@ def test_the_former_site_keeps_its_votes_while_the_new_one_is_incomplete_and_can
 
 
 def test_the_lag_is_the_age_and_size_of_what_a_standby_lacks(monkeypatch):
-    monkeypatch.setattr(lag_meter, "_MAX_MARKS", 8)
+    monkeypatch.setattr(lag_meter, "_MAX_SAMPLES", 8)
     cluster = two_sites(3, 1)
     cluster.publish(bytes(50_000))
     cluster.settle()

@@ -179,7 +179,7 @@ def test_one_snapshot_suffices_though_the_log_outgrows_its_limit_during_the_tran
 
 @pytest.mark.parametrize("trouble", ["follower_dies", "too_many_bytes", "little_space"])
 def test_the_log_that_is_kept_for_a_snapshot_is_bounded(trouble: str, monkeypatch) -> None:
-    monkeypatch.setattr("holdfast.cluster.raft.journal._MARK_BYTES", 1000)
+    monkeypatch.setattr("holdfast.cluster.raft.journal._SAMPLE_BYTES", 1000)
     settings = replace(SMALL_CHUNKS, keep_bytes_for_laggards=10_000, snapshot_stall=3.0)
     sim = SimCluster(3, seed=1, settings=settings)
     node = begin_slow_transfer(sim)

@@ -215,7 +215,7 @@ def test_ages_finds_expired_leases_in_bounded_memory() -> None:
     ages, longest = Ages(), 64.0
     for lease in range(1, 10_001):
         ages.note(lease, lease * 0.01, longest)
-    assert len(ages._marks) <= 102
+    assert len(ages._periods) <= 102
     assert ages.over(50.0, longest) is None
     assert ages.next_over(longest) is not None
     last = 0
