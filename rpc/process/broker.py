@@ -12,6 +12,8 @@ import random
 import secrets
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from importlib.metadata import version
 from types import TracebackType
@@ -67,6 +69,7 @@ from holdfast.storage.port import Store
 
 if TYPE_CHECKING:
     from holdfast.rpc.telemetry.export import Telemetry
+    from holdfast.rpc.telemetry.gauges import BrokerGauges
 
 logger = logging.getLogger(__name__)
 
@@ -439,24 +442,7 @@ class Broker:
                     ),
                     stamp_us=bridge.stamp_us,
                     shedder=node.intake.shedder,
-                    subscriptions=lambda: services[SubscribeService].sessions,
-                    status_waiting=lambda: len(node.leader_waits),
-                    waiting_routes=lambda: node.waiting_routes,
-                    retention_risks=lambda: node.retention_risks,
-                    outboxes=services[ActivityService].outboxes.recent,
-                    relays=services[ActivityService].outboxes.relays,
-                    noted=services[ActivityService].readings.noted,
-                    certificates=self._certificate_lifetimes,
-                    expiring_tokens=ExpiringTokens(store, self._clock).count,
-                    archive_problem=lambda: (
-                        node[Archive].problem or node[Archive].twins.problem or node[Archive].read_problem
-                    ),
-                    archive_damaged=lambda: len(node[Archive].damage.numbers),
-                    repairs=lambda: node.count_repairs(),  # noqa: PLW0108 - a service replaces the function.
-                    waiting_erasures=lambda: len(node.waiting_erasures),
-                    archive_cache=lambda: node.chunks.bytes,
-                    spent_turns=lambda: node.pacer.spent_turns,
-                    stalls=lambda: 0 if self._watchdog is None else self._watchdog.stalls,
+                    complete=partial(self._complete_gauges, services, ExpiringTokens(store, self._clock)),
                 ),
                 partial(missing, store),
             )
@@ -485,6 +471,38 @@ class Broker:
         for identity, seconds in self._certified.in_use() if self._certified else ():
             if services.node.policy.shows_identity(identity):
                 yield "client_certificate", identity, seconds
+
+    def _complete_gauges(
+        self, services: NodeServices, tokens: ExpiringTokens, gauges: BrokerGauges
+    ) -> BrokerGauges:
+        """Add the values that only the running services know. This runs on the thread of a scrape."""
+        node, activity = services.node, services[ActivityService]
+        archive = node[Archive]
+        archive_problem = archive.problem or archive.twins.problem or archive.read_problem
+        expiring_tokens = 0
+        if gauges.is_leader:
+            with suppress(HoldfastError):  # The store is closing.
+                expiring_tokens = tokens.count()
+        return replace(
+            gauges,
+            subscriptions=services[SubscribeService].sessions,
+            status_waiting=len(node.leader_waits),
+            spent_turns=node.pacer.spent_turns,
+            stalls=0 if self._watchdog is None else self._watchdog.stalls,
+            waiting_routes=node.waiting_routes,
+            repairs=node.count_repairs(),
+            waiting_erasures=len(node.waiting_erasures),
+            retention_risks=node.retention_risks if gauges.is_leader else (),
+            archive_cache=node.chunks.bytes,
+            archive_damaged=len(archive.damage.numbers),
+            archive_fails=gauges.archive_fails or bool(archive_problem),
+            outboxes=activity.outboxes.recent(),
+            relays=activity.outboxes.relays(),
+            backups=[at for _, at, _ in activity.readings.noted("backup_stopped")],
+            certificates=tuple(self._certificate_lifetimes()),
+            expiring_tokens=expiring_tokens,
+            expired_tokens=len(activity.readings.noted("token_expired")),
+        )
 
     def _certificate_lifetimes(self) -> Iterator[tuple[str, float]]:
         if self._certificates is not None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from pathlib import Path
+from typing import TypeVar
 
 from holdfast.cluster.archive.status import describe_topic
 from holdfast.cluster.delivery.group.replay_report import describe_replay
@@ -31,10 +33,12 @@ from holdfast.rpc.telemetry.gauges import (
     TopicsMoment,
     TopicTimers,
 )
-from holdfast.storage import archive, changes, delayed, erasures, lineage, idempotency, partitions, topics
+from holdfast.storage import archive, changes, delayed, erasures, idempotency, lineage, partitions, topics
 from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
-from holdfast.v1 import monitoring_pb2, replays_pb2, routes_pb2
+from holdfast.v1 import replays_pb2, routes_pb2
+
+_T = TypeVar("_T")
 
 #: These limits on the topics shown, and on the partitions read for them, keep a scrape short.
 MAX_TOPICS = 1_000
@@ -53,6 +57,9 @@ class GaugeSource:
 
     Called on the threads of the exporter and of the Prometheus page. All it reads may be
     read from any thread: immutable snapshots, counters, a read transaction.
+
+    Args:
+        complete: returns the gauges that it is given, with the values that only the running services know.
     """
 
     def __init__(
@@ -63,41 +70,11 @@ class GaugeSource:
         groups: Callable[[], GroupsMoment],
         max_age_s: float = 0.5,
         shedder: LoadShedder | None = None,
-        subscriptions: Callable[[], int] = int,
-        status_waiting: Callable[[], int] = int,
         stamp_us: Callable[[], int] = _wall_us,
-        waiting_routes: Callable[[], Collection[str]] = tuple,
-        spent_turns: Callable[[], int] = int,
-        stalls: Callable[[], int] = int,
-        archive_problem: Callable[[], str] = str,
-        archive_cache: Callable[[], int] = int,
-        waiting_erasures: Callable[[], int] = int,
-        archive_damaged: Callable[[], int] = int,
-        outboxes: Callable[[], Collection[monitoring_pb2.OutboxReport]] = tuple,
-        relays: Callable[[], Collection[tuple[str, str, float]]] = tuple,
-        noted: Callable[[str], Collection[tuple[str, float, float]]] = lambda _: (),
-        certificates: Callable[[], Iterable[tuple[str, float]]] = tuple,
-        repairs: Callable[[], int] = int,
-        expiring_tokens: Callable[[], int] = int,
-        retention_risks: Callable[[], Collection[monitoring_pb2.RetentionRisk]] = tuple,
+        complete: Callable[[BrokerGauges], BrokerGauges] = lambda gauges: gauges,
     ) -> None:
-        self._retention_risks = retention_risks
-        self._expiring_tokens = expiring_tokens
-        self._repairs = repairs
-        self._noted = noted
-        self._certificates = certificates
-        self._archive_cache = archive_cache
-        self._archive_damaged = archive_damaged
-        self._archive_problem = archive_problem
-        self._waiting_erasures = waiting_erasures
-        self._spent_turns = spent_turns
-        self._stalls = stalls
-        self._outboxes = outboxes
-        self._relays = relays
-        self._waiting_routes = waiting_routes
+        self._complete = complete
         self._stamp_us = stamp_us
-        self._subscriptions = subscriptions
-        self._status_waiting = status_waiting
         self._shedder = shedder
         self._store = store
         self._status = status
@@ -113,35 +90,19 @@ class GaugeSource:
         with self._lock:  # A scrape and an export may run at the same time.
             now = time.monotonic()
             if self._last is None or now - self._read_at > self._max_age_s:
-                gauges = read_gauges(
-                    self._store, self._status, self._admission, self._groups, self._sizes, self._shedder
-                )
-                self._last = replace(
-                    gauges,
-                    subscriptions=self._subscriptions(),
-                    status_waiting=self._status_waiting(),
-                    spent_turns=self._spent_turns(),
-                    waiting_erasures=self._waiting_erasures(),
-                    stalls=self._stalls(),
-                    repairs=self._repairs(),
-                    archive_cache=self._archive_cache(),
-                    archive_damaged=self._archive_damaged(),
-                    archive_fails=bool(self._archive_problem())
-                    or _check_failed(self._store, self._status().node_id),
-                    routes=_routes(self._store) if gauges.is_leader else (),
-                    named_replays=_named_replays(self._store) if gauges.is_leader else (),
-                    waiting_routes=self._waiting_routes(),
-                    retention_risks=self._retention_risks() if gauges.is_leader else (),
-                    outboxes=self._outboxes(),
-                    relays=self._relays(),
-                    backups=[at for _, at, _ in self._noted("backup_stopped")],
-                    certificates=tuple(self._certificates()),
-                    expiring_tokens=_count(self._expiring_tokens) if gauges.is_leader else 0,
-                    expired_tokens=len(self._noted("token_expired")),
-                    clock_ahead_s=max(0, self._stamp_us() - _wall_us()) / 1_000_000,
-                )
-                self._read_at = now
+                self._last, self._read_at = self._complete(self._read()), now
             return self._last
+
+    def _read(self) -> BrokerGauges:
+        store, node_id = self._store, self._status().node_id
+        gauges = read_gauges(store, self._status, self._admission, self._groups, self._sizes, self._shedder)
+        return replace(
+            gauges,
+            archive_fails=_read_or(store, lambda reader: _check_failed(reader, node_id), False),
+            routes=_read_or(store, _routes, ()) if gauges.is_leader else (),
+            named_replays=_read_or(store, _named_replays, ()) if gauges.is_leader else (),
+            clock_ahead_s=max(0, self._stamp_us() - _wall_us()) / 1_000_000,
+        )
 
 
 def read_gauges(
@@ -160,11 +121,10 @@ def read_gauges(
         moment = groups()
     except HoldfastError:
         moment = GroupsMoment()  # The store is closing.
-    try:
-        known, of_topics = _of_topics(store, sizes or _read_sizes) if leading else (0, TopicsMoment())
-    except HoldfastError:
-        known, of_topics = 0, TopicsMoment()  # The store is closing.
-    running_erasures, needs_vacuum, untracked_topics = _erasures(store)
+    known, of_topics = 0, TopicsMoment()
+    if leading:
+        known, of_topics = _read_or(store, partial(_of_topics, sizes or _read_sizes), (known, of_topics))
+    running_erasures, needs_vacuum, untracked_topics = _read_or(store, _erasures, (0, False, 0))
     return BrokerGauges(
         is_leader=leading,
         term=now.term,
@@ -187,12 +147,12 @@ def read_gauges(
         groups=moment,
         topics=of_topics,
         idempotency_entries=known,
-        limits=_limits(store) if leading else (),
-        unlisted_bytes=_unlisted_bytes(store),
+        limits=_read_or(store, _limits, ()) if leading else (),
+        unlisted_bytes=_read_or(store, lambda reader: changes.totals(reader).size, 0),
         running_erasures=running_erasures,
         untracked_topics=untracked_topics,
         needs_vacuum=needs_vacuum,
-        timers=_timers(store) if leading else (),
+        timers=_read_or(store, _timers, ()) if leading else (),
         open_files=descriptors.in_use(),
         max_open_files=descriptors.limit(),
         memory_bytes=memory_bytes(),
@@ -205,54 +165,32 @@ def read_gauges(
     )
 
 
-def _count(read: Callable[[], int]) -> int:
-    try:
-        return read()
-    except HoldfastError:
-        return 0  # The store is closing.
-
-
-def _limits(store: Store) -> tuple[tuple[str, float], ...]:
+def _read_or(store: Store, read: Callable[[Reader], _T], default: _T) -> _T:
+    """Return what ``read`` finds in the store, or ``default`` if the store is closing or damaged."""
     try:
         with store.read() as reader:
-            return tuple((each.name, each.used / each.maximum) for each in read_totals(reader))
+            return read(reader)
     except HoldfastError:
-        return ()  # The store is closing.
+        return default
 
 
-def _unlisted_bytes(store: Store) -> int:
-    try:
-        with store.read() as reader:
-            return changes.totals(reader).size
-    except HoldfastError:
-        return 0  # The store is closing.
+def _limits(reader: Reader) -> tuple[tuple[str, float], ...]:
+    return tuple((each.name, each.used / each.maximum) for each in read_totals(reader))
 
 
-def _routes(store: Store) -> tuple[routes_pb2.Route, ...]:
-    try:
-        with store.read() as reader:
-            found = list(scan_routes(reader))
-            return tuple(describe_routes(reader, found)) if found else ()
-    except HoldfastError:
-        return ()  # The store is closing.
+def _routes(reader: Reader) -> tuple[routes_pb2.Route, ...]:
+    found = list(scan_routes(reader))
+    return tuple(describe_routes(reader, found)) if found else ()
 
 
-def _check_failed(store: Store, node_id: str) -> bool:
+def _check_failed(reader: Reader, node_id: str) -> bool:
     """Tell whether this broker's last check of the archive's location has failed."""
-    try:
-        with store.read() as reader:
-            location = archive.read_location(reader)
-    except HoldfastError:
-        return False  # The store is closing.
+    location = archive.read_location(reader)
     return location is not None and any(it.problem for it in location.checks if it.node_id == node_id)
 
 
-def _named_replays(store: Store) -> tuple[replays_pb2.NamedReplay, ...]:
-    try:
-        with store.read() as reader:
-            return tuple(describe_replay(reader, replay, None, 0) for replay in scan_replays(reader))
-    except HoldfastError:
-        return ()  # The store is closing.
+def _named_replays(reader: Reader) -> tuple[replays_pb2.NamedReplay, ...]:
+    return tuple(describe_replay(reader, replay, None, 0) for replay in scan_replays(reader))
 
 
 def missing(store: Store, kind: str, names: Collection[str]) -> Collection[str]:
@@ -276,32 +214,21 @@ def memory_bytes() -> int | None:
     return None
 
 
-def _erasures(store: Store) -> tuple[int, bool, int]:
-    try:
-        with store.read() as reader:
-            return len(erasures.running(reader)), erasures.needs_vacuum(reader), lineage.count_full(reader)
-    except HoldfastError:
-        return 0, False, 0  # The store is closing.
+def _erasures(reader: Reader) -> tuple[int, bool, int]:
+    return len(erasures.running(reader)), erasures.needs_vacuum(reader), lineage.count_full(reader)
 
 
-def _timers(store: Store) -> tuple[TopicTimers, ...]:
+def _timers(reader: Reader) -> tuple[TopicTimers, ...]:
     now_us = _wall_us()
-    try:
-        with store.read() as reader:
-            return tuple(
-                TopicTimers(
-                    topic.name, delayed.totals(reader, topic.id).records, max(0, now_us - due_us) / 1e6
-                )
-                for topic_id, due_us in earliest_timers(reader).items()
-                if (topic := topics.read(reader, topic_id)) is not None
-            )
-    except HoldfastError:
-        return ()  # The store is closing.
+    return tuple(
+        TopicTimers(topic.name, delayed.totals(reader, topic.id).records, max(0, now_us - due_us) / 1e6)
+        for topic_id, due_us in earliest_timers(reader).items()
+        if (topic := topics.read(reader, topic_id)) is not None
+    )
 
 
-def _of_topics(store: Store, sizes: Callable[[Reader], TopicsMoment]) -> tuple[int, TopicsMoment]:
-    with store.read() as reader:
-        return idempotency.count(reader), sizes(reader)
+def _of_topics(sizes: Callable[[Reader], TopicsMoment], reader: Reader) -> tuple[int, TopicsMoment]:
+    return idempotency.count(reader), sizes(reader)
 
 
 class _Sizes:

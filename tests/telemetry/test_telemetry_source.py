@@ -139,19 +139,17 @@ async def test_sizes_of_many_partitions_are_read_when_their_number_changes(
         assert (await publish("c"))["a"] > second["a"]
 
 
-async def test_subscriptions_and_waiting_status_calls_are_counted() -> None:
+async def test_the_stored_gauges_are_completed_once_for_each_reading() -> None:
+    given: list[BrokerGauges] = []
+
+    def complete(gauges: BrokerGauges) -> BrokerGauges:
+        given.append(gauges)
+        return replace(gauges, subscriptions=3)
+
     async with Served(make_engine()) as served:
         engine = served.engine
-        gauges = telemetry_source.GaugeSource(
-            engine.store,
-            engine.status,
-            served.admission,
-            GroupsMoment,
-            subscriptions=lambda: 3,
-            status_waiting=lambda: 2,
-            spent_turns=lambda: 5,
-            stalls=lambda: 1,
-            repairs=lambda: 4,
-        )()
-        assert (gauges.spent_turns, gauges.stalls, gauges.repairs) == (5, 1, 4)
-        assert (gauges.subscriptions, gauges.status_waiting) == (3, 2)
+        source = telemetry_source.GaugeSource(
+            engine.store, engine.status, served.admission, GroupsMoment, max_age_s=3_600, complete=complete
+        )
+        assert (source().subscriptions, source().term) == (3, engine.status().term)
+        assert len(given) == 1
