@@ -112,7 +112,9 @@ class Greeter(Protocol):
 
 
 class Transport(Protocol):
-    """Links to the other voters. All but ``wake`` on the engine thread only.
+    """Carries frames to and from the other brokers.
+
+    Any thread may call ``wake``. Only the engine thread may call the other methods.
 
     Frames are delivered in order or not at all: a frame that cannot be sent
     is dropped, never reordered. Buffers are bounded.

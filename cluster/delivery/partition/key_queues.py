@@ -27,7 +27,10 @@ Queue = list[int] | deque[int]
 
 
 class KeyQueues:
-    """Holds the key queues of one flow. Queue 0 is not kept here: its records wait for nothing."""
+    """Holds the key queues of one flow.
+
+    A record without a key has the queue id 0. It waits for no other record, so no queue has that id.
+    """
 
     __slots__ = ("queues", "ready", "shared", "waiting")
 

@@ -90,7 +90,7 @@ class RedriveSteps:
         return self._redrive.operation([self._planned[found] for found in step])
 
     def refuse(self, letters: int, error: HoldfastError) -> None:
-        """Count letters that stay listed."""
+        """Report that this many dead letters were not redriven, and why. They remain dead letters."""
         self.progress.refused += letters
         self.progress.last_error.CopyFrom(to_wire(error))
 
