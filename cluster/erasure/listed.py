@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from holdfast.cluster.erasure.copies import CopyPaths
 from holdfast.cluster.erasure.scope import describe
-from holdfast.common.copies import CopyRule, Place
+from holdfast.common.copies import CopyRule
+from holdfast.common.places import PlaceById
 from holdfast.common.withdrawals import fingerprint
 from holdfast.records import DecodedBatch
 from holdfast.storage import bits, topics, withdrawn
@@ -54,12 +55,12 @@ class ListedRecords:
             )
         ]
 
-    def _is_listed(self, reader: Reader, place: Place) -> bool:
+    def _is_listed(self, reader: Reader, place: PlaceById) -> bool:
         topic_id, partition, offset = place
         chunk, bit = divmod(offset, bits.CHUNK_BITS)
         return bool(withdrawn.read(reader, self._number, topic_id, partition, chunk) >> bit & 1)
 
-    def _resembles(self, reader: Reader, original: Place, batch: DecodedBatch, at: int) -> bool:
+    def _resembles(self, reader: Reader, original: PlaceById, batch: DecodedBatch, at: int) -> bool:
         """Tell whether a record has the timestamp and the value of the listed record that it names."""
         known = withdrawn.read_fingerprint(reader, self._number, *original)
         # If something else has removed the original first, the headers are the only evidence that is left.

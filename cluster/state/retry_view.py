@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from holdfast.common.places import PlaceById
 from holdfast.storage import archive, groups, partitions, retries, topics
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
@@ -12,9 +13,6 @@ from holdfast.storage.retries import RetryRow, State
 #: The maximum number of rows examined for one page. A page that is filtered to parked records can therefore
 #: be short.
 MAX_ROWS = 10_000
-
-#: This holds a topic id, a partition and an offset.
-RecordPlace = tuple[int, int, int]
 
 _PARKED = (State.PARKED, State.PARKED_FOR_GOOD)
 _LAST_PARTITION = (1 << 32) - 1
@@ -25,7 +23,7 @@ class Waiting(NamedTuple):
     """Holds one record that waits for another attempt or is parked."""
 
     topic: str
-    place: RecordPlace
+    place: PlaceById
     row: RetryRow
 
     @property
@@ -39,14 +37,14 @@ class Page(NamedTuple):
     found: list[Waiting]
     #: The next page begins after this place, which is always in an existing topic. It is None on the last
     #: page.
-    after: RecordPlace | None
+    after: PlaceById | None
 
 
 def waiting(
     reader: Reader,
     group: str,
     *,
-    after: RecordPlace | None = None,
+    after: PlaceById | None = None,
     limit: int,
     parked_only: bool = False,
     max_rows: int = MAX_ROWS,
@@ -83,7 +81,7 @@ def waiting(
             return Page(found, None)
 
 
-def is_removed(reader: Reader, place: RecordPlace, state: PartitionState | None) -> bool:
+def is_removed(reader: Reader, place: PlaceById, state: PartitionState | None) -> bool:
     """Tell whether compaction, an erase or a withdrawal has removed a failed record.
 
     Its row stays until a member of the group fetches, but the record waits for nothing. An archived record

@@ -10,11 +10,9 @@ from collections.abc import Iterable, Iterator
 
 from holdfast import headers as names
 from holdfast.common import redrives
+from holdfast.common.places import PlaceById
 from holdfast.records import Headers
 from holdfast.v1 import erasures_pb2
-
-#: A topic's id, a partition and an offset.
-Place = tuple[int, int, int]
 
 _DEATH = (names.DEAD_TOPIC, names.DEAD_PARTITION, names.DEAD_OFFSET, names.DEAD_APPEND_US)
 _FIRST = (names.REDRIVE_TOPIC, names.REDRIVE_PARTITION, names.REDRIVE_OFFSET, names.REDRIVE_APPEND_US)
@@ -32,7 +30,7 @@ class CopyRule:
         }
         self._foreign_routes = {name: dict(each.foreign_routes) for name, each in self._topics.items()}
 
-    def originals(self, topic: str, headers: Headers, append_time_us: int) -> Iterator[Place]:
+    def originals(self, topic: str, headers: Headers, append_time_us: int) -> Iterator[PlaceById]:
         """Yield the places in covered topics from which brokers have copied a record of ``topic``."""
         found, sources = dict(headers), self._sources[topic]
         if names.REDRIVE_COUNT in found and redrives.is_copy(topic, headers):
@@ -49,7 +47,7 @@ class CopyRule:
             if source in sources and source != topic and not is_foreign:
                 yield sources[source], partition, offset
 
-    def _places(self, named: list[bytes], sources: set[str]) -> Iterator[Place]:
+    def _places(self, named: list[bytes], sources: set[str]) -> Iterator[PlaceById]:
         """Yield the place that a topic, a partition, an offset and an append time name, if they are valid."""
         name, numbers = named[0].decode(errors="replace"), named[1:]
         are_numbers = all(each.isdigit() and len(each) <= _MAX_DIGITS for each in numbers)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.cluster.state.retry_view import RecordPlace, waiting
+from holdfast.cluster.state.retry_view import waiting
+from holdfast.common.places import PlaceById
 from holdfast.storage import flow_keys, retries
 from holdfast.storage.retries import NEVER_US, RetryRow, State
 from tests.support.replica_kit import Replica, append, commit, delete, trim
@@ -34,9 +35,9 @@ def park(replica: Replica, group: str, topic_id: int, partition: int, offset: in
     retries.write(replica.w, flow_keys.flow_key(group, topic_id, partition), offset, row)
 
 
-def pages(replica: Replica, limit: int, *, parked: bool = False, max_rows: int = 100) -> list[RecordPlace]:
-    found: list[RecordPlace] = []
-    after: RecordPlace | None = None
+def pages(replica: Replica, limit: int, *, parked: bool = False, max_rows: int = 100) -> list[PlaceById]:
+    found: list[PlaceById] = []
+    after: PlaceById | None = None
     while True:
         page = waiting(replica.w, "g", after=after, limit=limit, parked_only=parked, max_rows=max_rows)
         assert len(page.found) <= limit

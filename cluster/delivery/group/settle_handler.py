@@ -19,9 +19,9 @@ from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import DAY_MS, Definition, Ordering, Semantics
 from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.results import error_message
-from holdfast.cluster.state.retry_view import RecordPlace
 from holdfast.common.feature_levels import TRACEBACKS
 from holdfast.common.offset_runs import Range, ranges_of
+from holdfast.common.places import PlaceById
 from holdfast.errors import (
     FailedPreconditionError,
     FencedError,
@@ -135,7 +135,7 @@ class Tally:
     acked: int = 0
     released: int = 0
     charged: int = 0
-    failed: list[RecordPlace] = field(default_factory=list)
+    failed: list[PlaceById] = field(default_factory=list)
     #: If true, an ack was refused because an earlier record of its ordered partition is not settled.
     has_late_follower: bool = False
 

@@ -10,7 +10,7 @@ from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
-from holdfast.cluster.state.retry_view import RecordPlace
+from holdfast.common.places import PlaceById
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
 from holdfast.v1.groups_pb2 import RecordStatus
@@ -25,7 +25,7 @@ class Stuck(NamedTuple):
 
     since_us: int
     lag: FlowLag
-    place: RecordPlace
+    place: PlaceById
     retry: RetryRow | None
     status: RecordStatus
     member: str = ""

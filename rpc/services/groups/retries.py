@@ -10,7 +10,8 @@ from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.names import check_name, check_replay_name
 from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.replay_view import find_replay, unknown_replay
-from holdfast.cluster.state.retry_view import RecordPlace, waiting
+from holdfast.cluster.state.retry_view import waiting
+from holdfast.common.places import PlaceById
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
@@ -83,7 +84,7 @@ class GroupRetriesService(Service):
             named = [find_place(reader, each) for each in request.places]
         answer = groups_pb2.RestoreResponse()
 
-        async def take(places: list[RecordPlace]) -> None:
+        async def take(places: list[PlaceById]) -> None:
             unwanted = set(places) if request.discard else await self._filtered(group, places, timeout)
             settled = await self._restore(group, unwanted, end, event, settle=True)
             restored = await self._restore(group, set(places) - unwanted, end, event, settle=False)
@@ -93,7 +94,7 @@ class GroupRetriesService(Service):
         if named:
             await take(named)
             return answer
-        after: RecordPlace | None = None
+        after: PlaceById | None = None
         while True:
             with self._store.read() as reader:
                 page = waiting(reader, group, after=after, limit=MAX_PAGE, parked_only=True)
@@ -102,7 +103,7 @@ class GroupRetriesService(Service):
                 return answer
             after = page.after
 
-    async def _filtered(self, group: str, places: list[RecordPlace], timeout: float) -> set[RecordPlace]:
+    async def _filtered(self, group: str, places: list[PlaceById], timeout: float) -> set[PlaceById]:
         """Return the records for which the group's filter is false, but not those on which it fails."""
         with self._store.read() as reader:
             row = groups.read(reader, group)
@@ -131,7 +132,7 @@ class GroupRetriesService(Service):
         return found
 
     async def _restore(
-        self, group: str, places: set[RecordPlace], end: float, event: AuditEvent, *, settle: bool
+        self, group: str, places: set[PlaceById], end: float, event: AuditEvent, *, settle: bool
     ) -> int:
         """Return how many of these records were parked and are not any more."""
         if not places:
@@ -163,7 +164,7 @@ def stored_group(reader: Reader, group: str, replay: str) -> str:
     return found.hidden_group
 
 
-def find_place(reader: Reader, place: groups_pb2.RetryPlace) -> RecordPlace:
+def find_place(reader: Reader, place: groups_pb2.RetryPlace) -> PlaceById:
     """Check a place, and return it with its topic's id."""
     check_name(place.topic, what="topic", field="topic")
     topic = topics.find(reader, place.topic)
@@ -175,7 +176,7 @@ def find_place(reader: Reader, place: groups_pb2.RetryPlace) -> RecordPlace:
     return topic.id, place.partition, place.offset
 
 
-def fill_retry(retry: groups_pb2.Retry, topic: str, place: RecordPlace, row: RetryRow) -> None:
+def fill_retry(retry: groups_pb2.Retry, topic: str, place: PlaceById, row: RetryRow) -> None:
     """Write what is stored of a record that failed."""
     retry.place.topic = topic
     retry.place.partition, retry.place.offset = place[1:]
