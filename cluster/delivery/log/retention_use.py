@@ -37,13 +37,11 @@ class RetentionUse(NamedTuple):
 
 
 def read_use(reader: Reader, topic: TopicRow, partition: int, offset: int) -> RetentionUse | None:
-    """Measure the first kept record from an offset on. Return None if there is none, or it cannot expire.
+    """Measure the first kept record from an offset on. Return None if there is none.
 
     Raises:
         DamagedRowError: a row that is needed is damaged.
     """
-    if not (topic.retention_ms or topic.retention_bytes):
-        return None
     reader = archive.outline(reader)
     state = partitions.read_state(reader, topic.id, partition)
     if state is None or (offset := max(offset, state.start_offset)) >= state.next_offset:
