@@ -167,20 +167,19 @@ class Auditor:
     def _writable(self) -> Trail | None:
         """Return the trail, or None if there is none or the feature level is too low for it."""
         trail = self._trail
-        needed = AUDIT if trail is not None and trail.is_listed else FORMER_VALUES
-        return trail if trail is not None and trail.level.present >= needed.level else None
+        return trail if trail is not None and trail.level.present >= _needed_level(trail.is_listed) else None
+
+
+def _needed_level(is_listed: bool) -> int:
+    """Return the feature level from which a cluster keeps this kind of trail."""
+    return (AUDIT if is_listed else FORMER_VALUES).level
 
 
 def _frame(trail: Trail, event: AuditEvent, op: log_pb2.Op | None, batches: Sequence[bytes] = ()) -> bytes:
     now_us, level = trail.clock.wall_us(), trail.level.present
-    if trail.is_listed:
-        record = _batch(event, trail.node_id, now_us)
-    else:
-        # A cluster without security refuses no change for the sake of its trail.
-        record = _record(replace(event, whole=False), trail.node_id, now_us)
     return encode_audited(
         op,
-        record,
+        _stored_form(event, trail.node_id, now_us, is_listed=trail.is_listed),
         now_us,
         batches,
         is_decision=event.is_decision and level >= DECISIONS.level,
@@ -195,13 +194,13 @@ def append_offline(w: Writer, event: AuditEvent, node_id: str, now_us: int) -> N
     The record enters the trail when the broker starts.
     """
     is_listed = topics.find(w, AUDIT_TOPIC) is not None
-    if applied_level(w) < (AUDIT if is_listed else FORMER_VALUES).level:
+    if applied_level(w) < _needed_level(is_listed):
         return
     last = journal.read_meta(w).last_index
     term = journal.verified_term(w, last)
     assert term is not None
     stamp_us = max(now_us, _last_stamp_us(w, last))
-    record = (_batch if is_listed else _record)(event, node_id, now_us)
+    record = _stored_form(event, node_id, now_us, is_listed=is_listed)
     entry = encode_entry(stamp_us, [encode_audited(None, record, now_us, is_unlisted=not is_listed)])
     journal.append(w, last + 1, term, journal.EntryKind.COMMAND, entry)
     journal.set_commit(w, last + 1)
@@ -217,7 +216,11 @@ def _last_stamp_us(r: Reader, last: int) -> int:
     return 0
 
 
-def _batch(event: AuditEvent, node_id: str, now_us: int) -> bytes:
+def _stored_form(event: AuditEvent, node_id: str, now_us: int, *, is_listed: bool) -> bytes:
+    """Encode an event as a batch for the audit topic, or else as the bare value of an unlisted record."""
+    if not is_listed:
+        # A cluster without security refuses no change for the sake of its trail.
+        return _record(replace(event, whole=False), node_id, now_us)
     return encode_batch([_record(event, node_id, now_us)], [event.target.encode()], [now_us])
 
 
