@@ -1,13 +1,17 @@
-"""A ``TestBus`` drives the relay of an outbox."""
+"""The relay of an outbox, without real brokers."""
 
 import asyncio
 import sqlite3
 from contextlib import closing
 from unittest.mock import AsyncMock, Mock
 
-from holdfast import connect
+import pytest
+
+from holdfast import Ack, ClientOptions, connect
 from holdfast.outbox import Relay, SqliteOutbox
+from holdfast.outbox.relay import Publisher
 from holdfast.testing import TestBus
+from tests.support.waiting import eventually
 
 
 async def test_the_relay_publishes_when_the_bus_settles_and_rests_in_virtual_time(tmp_path):
@@ -87,3 +91,58 @@ async def test_a_relay_that_cannot_name_its_database_warns_and_publishes(tmp_pat
         assert "cannot name the database" in caplog.text
         relay.stop()
         await running
+
+
+@pytest.mark.quick
+async def test_a_relay_publishes_nothing_until_it_has_the_lock(tmp_path, monkeypatch):
+    bus, outbox, lock = connect(), SqliteOutbox(), Mock(return_value=False)
+    monkeypatch.setattr(outbox, "lock", lock)
+    with closing(sqlite3.connect(tmp_path / "db")) as database, database:
+        outbox.create(database)
+        outbox.put(database, "orders", b"1")
+    async with TestBus(bus, patience=60) as test:
+        await bus.create_topic("orders", idempotency_ttl_ms="1h")
+        relay = Relay(bus, outbox, lambda: sqlite3.connect(tmp_path / "db"))
+        running = asyncio.create_task(relay.run())
+        await test.settle()
+        assert lock.called
+        assert test.records("orders") == []
+        lock.return_value = True
+        await test.settle()
+        assert len(test.records("orders")) == 1
+        relay.stop()
+        await running
+
+
+@pytest.mark.quick
+async def test_a_row_that_is_acknowledged_while_others_are_deleted_is_published_once(tmp_path, monkeypatch):
+    """A second publish would store the row twice if it came after the topic's ``idempotency_ttl``."""
+    monkeypatch.setattr("holdfast.outbox.relay._ROUND_SECONDS", 0)
+    loop = asyncio.get_running_loop()
+    answers, deleted = {"fast": loop.create_future(), "slow": loop.create_future()}, []
+    bus = Mock(Publisher, options=ClientOptions())
+    bus.publish.side_effect = lambda topic, *_, **__: answers[topic]
+    answers["fast"].set_result(Ack("fast", 0, 0))
+
+    async def acknowledge_the_slow_row():
+        answers["slow"].set_result(Ack("slow", 0, 0))
+        await eventually(lambda: relay.published == 2, interval=0)
+
+    class Outbox(SqliteOutbox):
+        def finish(self, connection, done, failed):
+            if not deleted:
+                asyncio.run_coroutine_threadsafe(acknowledge_the_slow_row(), loop).result()
+            super().finish(connection, done, failed)
+            deleted.extend(done)
+
+    outbox = Outbox()
+    with closing(sqlite3.connect(tmp_path / "db")) as database, database:
+        outbox.create(database)
+        for topic in answers:
+            outbox.put(database, topic, b"1")
+    relay = Relay(bus, outbox, lambda: sqlite3.connect(tmp_path / "db"), poll=0.001)
+    running = asyncio.create_task(relay.run())
+    await eventually(lambda: len(deleted) == 2, interval=0.001)
+    relay.stop()
+    await running
+    assert [each.args[0] for each in bus.publish.call_args_list] == ["fast", "slow"]

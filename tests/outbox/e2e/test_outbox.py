@@ -68,14 +68,18 @@ def watch(clean: postgres.Postgres) -> Iterator[psycopg.Connection]:
 
 
 class Guarded(PostgresOutbox):
-    """Counts the relays that were told that another has the lock."""
+    """Counts how often a relay was told that another has the lock, and how often a relay read rows."""
 
-    refused = 0
+    refused = reads = 0
 
     def lock(self, connection: Any) -> bool:
         locked = super().lock(connection)
         self.refused += not locked
         return locked
+
+    def take(self, *arguments: Any) -> list[Any]:
+        self.reads += 1
+        return super().take(*arguments)
 
 
 async def publish_all(bus: Any, outbox: Any, connect: Callable[[], Any], left: Callable[[], int]) -> Relay:
@@ -163,11 +167,13 @@ async def test_with_postgres_one_relay_publishes_and_a_standby_takes_over(
         standby = Relay(bus, outbox, lambda: psycopg.connect(clean.dsn), poll=0.02)
         with psycopg.connect(clean.dsn) as holder:
             assert outbox.lock(holder)
-            task = asyncio.create_task(standby.run())
             with watch.transaction():
                 outbox.put(watch, "orders", b"later")
-            await eventually(lambda: outbox.refused > 0)
-            assert left() == 1, "another relay has the lock"
+            reads, refused = outbox.reads, outbox.refused
+            task = asyncio.create_task(standby.run())
+            # The relay asks again only after a whole round, in which it could have read the row.
+            await eventually(lambda: outbox.refused >= refused + 2)
+            assert (outbox.reads, left()) == (reads, 1), "another relay has the lock"
         await eventually(lambda: left() == 0)
         clean.kill()
         clean.start()
