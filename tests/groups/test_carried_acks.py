@@ -251,6 +251,15 @@ def test_acks_that_a_seek_overtakes_are_refused_and_the_response_begins_at_the_n
     assert (list(response.refused), values(response)) == (list(held.values()), [("0", 1)])
 
 
+@pytest.mark.quick
+def test_a_response_names_the_carried_acks_that_the_group_refuses(scene):
+    scene.fill(5)
+    held = scene.warm_up()
+    scene.do(lambda bus: bus.seek_group("g", "t", "earliest"))
+    scene.receive(acks=held.values())
+    assert (list(scene.last.refused), scene.lag) == (list(held.values()), 5)
+
+
 @pytest.mark.parametrize("is_early", [False, True])
 def test_a_retry_gets_the_same_answer(scene, is_early):
     """An early retry comes while the first attempt still waits for its acks."""

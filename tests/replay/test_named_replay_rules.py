@@ -7,11 +7,11 @@ from holdfast.cluster.delivery.group.replay_report import describe_replay
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.state.replay_view import find_replay
-from holdfast.storage import partitions
+from holdfast.storage import bits, partitions
 from holdfast.v1 import bus_pb2, log_pb2
 from tests.support.replica_kit import trim
 from tests.support.routing_kit import Routed, record
-from tests.support.settle_kit import define, runs_of, settle
+from tests.support.settle_kit import define, grow, runs_of, settle
 
 
 def acked(*offsets):
@@ -26,11 +26,15 @@ def started(level):
         bus.publish("t", record(b"x"))
     define(bus, "g")
     bus.do(settle("g", acked(0, 1, 3, 4, 5)))
-    window = {"topic_id": 1, "starts": [0, 0], "ends": [6, 0]}
+    return bus, start_replay(bus, 6)
+
+
+def start_replay(bus, end):
+    window = {"topic_id": 1, "starts": [0, 0], "ends": [end, 0]}
     bus.do(
         encode_op(log_pb2.Op(start_replay={"name": "fix", "definition": {"group": "g"}, "windows": [window]}))
     )
-    return bus, find_replay(bus.w, "fix")
+    return find_replay(bus.w, "fix")
 
 
 def test_a_replay_from_level_4_keeps_its_window_and_says_so():
@@ -51,6 +55,15 @@ def test_a_record_counts_once_although_its_ack_is_repeated_and_retention_was_fas
         bus.do(settle(replay.hidden_group, flow))
     found = describe_replay(bus.w, replay, None, 0)
     assert (found.total, found.done, found.outcomes.handled, found.missed) == (5, 2, 2, 2)
+
+
+def test_a_replay_covers_the_settled_records_however_far_they_are_behind_an_unsettled_one():
+    bus, end = Routed("t"), 3 * bits.CHUNK_BITS
+    settled = {0, 2, bits.CHUNK_BITS + 1, 2 * bits.CHUNK_BITS + 5}
+    bus.do(grow(1, 0, end))
+    define(bus, "g")
+    bus.do(settle("g", log_pb2.FlowSettle(topic_id=1, runs=runs_of(settled))))
+    assert describe_replay(bus.w, start_replay(bus, end), None, 0).total == len(settled)
 
 
 @pytest.mark.parametrize("level", [4, 5])

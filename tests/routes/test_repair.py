@@ -217,6 +217,20 @@ async def test_a_compacted_target_is_refused_also_after_its_compaction_has_ended
         await bus.repair_route("r", "earliest")
 
 
+@pytest.mark.quick
+async def test_a_repair_may_not_begin_in_the_last_entry_that_retention_has_removed_from_the_target(bus, test):
+    await bus.create_topic("in", partitions=1)
+    await bus.create_topic("out", partitions=1, retention_ms=60_000)
+    await route(bus, WRONG)
+    async with bus.transaction() as transaction:
+        for topic in ("in", "out"):
+            transaction.publish(topic, {"n": 2})
+    await test.advance(600)
+    await route(bus, RIGHT)
+    with pytest.raises(FailedPreconditionError, match="retention"):
+        await bus.repair_route("r", "earliest")
+
+
 async def test_after_retention_the_refusal_names_a_start_that_works(bus, test):
     await bus.create_topic("out", partitions=2, retention_ms=60_000)
     await mend(bus)

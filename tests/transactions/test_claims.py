@@ -10,8 +10,10 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.group.claims import Claim
 from holdfast.errors import (
     AlreadySettledError,
+    DeadlineExceededError,
     FencedError,
     HoldfastError,
+    InternalError,
     InvalidArgumentError,
     LeaseExpiredError,
     NotDeliveredError,
@@ -129,6 +131,20 @@ def test_an_unknown_outcome_is_decided_by_the_log(ordering: int, applied: bool) 
     world.advance(1)
     assert a.seen == [A, B, C]
     assert world.settled() == {0, 1}
+
+
+@pytest.mark.parametrize("error", [OutcomeUnknownError, DeadlineExceededError, InternalError])
+def test_the_records_of_a_transaction_that_may_still_commit_go_to_nobody_else(
+    error: type[HoldfastError],
+) -> None:
+    world, a = one(KEY, b"k")
+    (b,) = joined(world, "b")
+    claim = world.leader.claim(consumed(a, A))
+    world.leader.decided(claim, error("no answer"), world.index)
+    assert commit(world, claim) is None
+    a.disconnect(orderly=True)
+    world.advance(5)
+    assert (b.seen, world.settled()) == ([], {0})
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])

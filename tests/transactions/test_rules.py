@@ -211,6 +211,12 @@ def test_a_transaction_needs_the_owners_current_fence(replica: Replica) -> None:
     assert (row.fence, row.owner) == (8, "m")
 
 
+def test_a_transaction_that_a_new_schema_overtakes_is_refused_whole(replica: Replica) -> None:
+    checked = transaction(1, [(1, {0: [b"x"]}), (2, {0: [b"x"]})], [("g", {(1, 0): {0}})])
+    replica.do(encode_op(log_pb2.Op(set_schema=log_pb2.SetSchemaOp(topic_id=2, document="false"))))
+    assert replica.refused(checked) == ("UNAVAILABLE", {"changed": "schema"})
+
+
 def test_trimmed_records_do_not_hold_back_the_floor(replica: Replica) -> None:
     replica.do(append(1, [(0, 10)]))
     replica.do(trim(1, 0, 10))

@@ -80,6 +80,23 @@ def test_the_member_that_acked_a_key_gets_its_next_record_at_once(fields):
     assert (a.seen, b.seen, world.settled()) == ([A, B], [], set())
 
 
+@BY_KEY
+def test_a_key_stays_with_its_member_until_the_last_of_its_acks_is_durable(fields):
+    world, a = group(start={"credits": 2}, **fields)
+    world.publish("t", 0, b"k", b"k", b"k")
+    world.run()
+    b = join(world, "b")
+    a.ack(A)
+    world.advance(0.005, running=False)
+    a.pump()
+    a.ack(B)
+    world.step()
+    b.pump()
+    assert (world.settled(), b.seen) == ({0}, [])
+    world.settle_down()
+    assert b.seen == [C]
+
+
 def test_an_idle_member_does_not_wait_for_the_spacing_of_acks():
     world, a = group(start={"credits": 2})
     world.publish("t", 0, b"other", b"k", b"k")

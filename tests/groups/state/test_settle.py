@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.group_definition import Definition, backoff_ms
 from holdfast.cluster.state.events import OperationRefused
 from holdfast.cluster.state.limits import StateLimits
@@ -639,6 +640,15 @@ def test_invalid_settlements_are_refused(
         assert metadata == {"topic": "t", "partition": "0", "start_offset": "0", "end_offset": "100"}
     else:
         assert metadata["field"] == field
+
+
+@pytest.mark.parametrize("acked", [3, 5])
+def test_an_operator_discards_no_record_if_a_member_has_just_settled_one_of_them(
+    replica: Replica, acked: int
+) -> None:
+    discard = log_pb2.SettleOp(group="g", flows=[flow(offsets=[3, 5])], by_operator=True)
+    replica.do(settle("g", flow(offsets=[acked])))
+    assert replica.refused(encode_op(log_pb2.Op(settle=discard)))[0] == "ALREADY_SETTLED"
 
 
 def test_a_partition_twice_is_refused(replica: Replica) -> None:

@@ -8,6 +8,8 @@ import pytest
 
 from holdfast import Breaker, Record, Retry, RetryLater, subscriber
 from holdfast.testing import TestBus
+from holdfast.v1 import bus_pb2
+from tests.support.live_kit import Client, World, definition
 from tests.support.testbus import publish_at_once
 
 
@@ -108,3 +110,16 @@ async def test_a_record_that_kills_is_the_only_dead_letter(attempts: int) -> Non
             await bus.advance(30)
         assert [record.value for record in bus.records("d")] == [b"kills"]
         assert {record.attempt for record in bus.calls("g") if record.value == b"good"} == {1}
+
+
+def test_a_due_retry_goes_before_the_backlog_of_a_worker_with_one_slot() -> None:
+    world = World({"t": 1})
+    world.publish("t", 0, b"fails", b"a", b"b", b"c")
+    group = definition(ordering=bus_pb2.ORDERING_KEY)
+    worker = Client(world, "a", definition=group, own_topics=True, credits=1)
+    world.run()
+    worker.nack(("t", 0, 0), delay_ms=0)
+    world.advance(1)
+    world.leader.credit(worker.session, 1)
+    world.run()
+    assert worker.seen == [("t", 0, 0)] * 2
