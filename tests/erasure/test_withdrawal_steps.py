@@ -15,7 +15,7 @@ from holdfast.storage import erasures, journal
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
 from tests.support.erase_kit import erase, finish, plan
-from tests.support.replica_kit import delete
+from tests.support.replica_kit import delete, trim
 from tests.support.routing_kit import Routed, record, set_route
 from tests.support.withdrawal_kit import erasure_of, select, stored, withdraw
 
@@ -114,6 +114,21 @@ def test_a_step_of_a_route_that_was_planned_before_the_end_is_refused():
     bus.commit(steps)
     bus.drain()
     assert held(bus, "abc") == [[b"good"]] * 3
+
+
+def test_a_planned_copy_is_refused_even_if_retention_has_removed_its_listed_original():
+    bus = Routed("a", "b")
+    bus.do(set_route("ab", "a", to="b"))
+    bus.publish("a", record(b"bad"))
+    listed, steps = select(bus.w, "a"), bus.plan()
+    assert steps
+    bus.do(withdraw(listed))
+    bus.do(trim(listed.topics[0].id, 0, 1))
+    finish(bus)
+    assert progress_of_erasure(bus.w, 1).records == 0
+    bus.commit(steps)
+    bus.drain()
+    assert held(bus, "ab") == [[], []]
 
 
 def test_the_copies_of_a_new_topic_with_the_name_of_a_covered_one_stay():

@@ -287,6 +287,19 @@ def test_a_snapshot_includes_the_keys() -> None:
     )
 
 
+def test_a_stored_key_stays_known_for_the_whole_of_a_shorter_window() -> None:
+    replica = Replica()
+    topic_id = replica.topic("t", 1, idempotency_ttl_ms=86_400_000)
+    replica.do(keyed(topic_id, (0, "a")))
+    replica.do(update("t", idempotency_ttl_ms=TTL_MS))
+    replica.run(*map(encode_op, plan_idempotency_expiry(replica.w, replica.time_us, limits=StateLimits())))
+    shortened_at = replica.time_us
+    replica.time_us = shortened_at + TTL_US - 1 - 1000
+    assert repeats(replica, keyed(topic_id, (0, "a"))) == [(0, 0, 0, 0)]
+    replica.time_us = shortened_at + TTL_US - 1000
+    assert acks(replica.do(keyed(topic_id, (0, "a")))) == [(0, 1, 1, False)]
+
+
 @pytest.mark.parametrize(("level", "left"), [(5, 7), (6, 0)])
 @pytest.mark.parametrize("remedy", [update("t", idempotency_ttl_ms=TTL_MS), delete("t")], ids=["cut", "gone"])
 def test_stored_keys_follow_a_shorter_window_or_a_deletion(remedy: bytes, level: int, left: int) -> None:

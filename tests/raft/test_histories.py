@@ -186,6 +186,32 @@ def test_a_survivor_stays_apart_from_the_cluster_that_two_empty_brokers_found(ol
     assert not status(cluster, "n2").other_histories
 
 
+@pytest.mark.quick
+def test_a_survivor_without_an_id_is_foreign_from_the_entry_at_which_the_others_have_their_id():
+    cluster = TwoHistories(3, settings=replace(TODAY, max_level=FIRST))
+    cluster.elect()
+    for value in (b"committed", b"stores the commit index"):
+        assert cluster.publish(value).ok
+        cluster.settle()
+    cluster.crash("n1")
+    cluster.wipe("n2")
+    cluster.wipe("n3")
+    cluster.settings = TODAY
+    start(cluster, "n2", "n3")
+    assert cluster.run_until(lambda: cluster.leader() is not None)
+    leader = cluster.leader()
+    # The survivor links with the follower before that has an id, so only the follower can notice later.
+    cluster.network.cut("n1", leader.node_id, notice_after=0.0)
+    cluster.pause(leader.node_id)
+    survivor = cluster.start("n1").engine.core
+    assert cluster.run_until(lambda: any(peer.connected for peer in status(cluster, "n1").peers))
+    cluster.resume(leader.node_id)
+    assert cluster.publish(b"new", leader.node_id).ok
+    assert survivor.commit_index == leader.engine.core.journal.configuration_index
+    cluster.run_for(0.3)
+    assert not any(peer.connected for peer in status(cluster, "n1").peers)
+
+
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("meets_the_leader", [True, False])
 def test_a_survivor_that_comes_during_the_founding_stays_apart(seed, meets_the_leader):

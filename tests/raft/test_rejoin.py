@@ -176,6 +176,58 @@ def test_a_vote_just_before_the_wipe_is_not_given_twice() -> None:
     sim.settle()
 
 
+@pytest.mark.quick
+def test_a_wiped_broker_refuses_its_vote_to_a_candidate_that_has_won_the_pre_vote() -> None:
+    """A broker may grant a pre-vote just before it loses its disk, so the real vote needs its own guard."""
+    sim = SimCluster(3, seed=1)
+    leader, holder, (behind,) = commit_on_fewest(sim)
+    asked = []
+
+    def grant_pre_votes(sender: str, receiver: str, frame: peer_pb2.PeerFrame) -> peer_pb2.PeerFrame:
+        if frame.vote_reply.pre_vote:
+            frame.vote_reply.granted = True
+        elif frame.HasField("vote_request") and not frame.vote_request.pre_vote:
+            asked.append((sender, receiver))
+        return frame
+
+    sim.crash(leader)
+    wiped(sim, holder)
+    sim.network.taps.append(grant_pre_votes)
+    sim.network.heal_all()
+    assert sim.run_until(lambda: (behind, holder) in asked)
+    assert not sim.run_until(lambda: sim.leader() is not None, 0.5), "the leader lacks acknowledged records"
+
+
+@pytest.mark.quick
+def test_a_wiped_broker_needs_the_committed_entries_to_vote_and_not_just_as_many_others() -> None:
+    sim = SimCluster(3, seed=1)
+    old = sim.elect().node_id
+    sim.settle()
+    rest = others(sim, old)
+    sim.network.partition([old], rest, notice_after=None)
+    assert sim.run_until(lambda: any(core_of(sim.nodes[node_id]).ready_to_read for node_id in rest))
+    new = next(node_id for node_id in rest if core_of(sim.nodes[node_id]).leading)
+    (empty,) = others(sim, old, new)
+    assert sim.publish(b"acked", new).ok
+
+    # The deposed leader fills the empty log with entries that are never committed.
+    sim.wipe(empty)
+    sim.network.partition([old, empty], [new], notice_after=None)
+    core = core_of(sim.start(empty))
+    for _ in range(3):
+        sim.propose(b"never acked", old)
+        sim.run_for(0.02)
+    assert sim.run_until(lambda: core.journal.last_index > core_of(sim.nodes[new]).commit_index)
+
+    sim.network.taps.append(lambda _, to, frame: None if to == empty and frame.HasField("append") else frame)
+    sim.network.heal_all()
+    assert sim.run_until(lambda: not core.rejoin.uncounted)
+    assert not sim.run_until(lambda: is_voter(sim, empty), 2 * sim.settings.join_query)
+    sim.network.taps.clear()
+    until_voter(sim, empty)
+    assert sim.run_until(lambda: sim.nodes[empty].values() == [b"acked"])
+
+
 # -- birth -------------------------------------------------------------------------
 
 

@@ -186,6 +186,24 @@ def test_a_read_barrier_sees_earlier_acknowledged_writes(where: str) -> None:
     assert b"seen" in node.values()
 
 
+@pytest.mark.quick
+def test_a_read_on_a_follower_waits_for_the_acknowledged_writes_that_it_lacks() -> None:
+    sim = SimCluster(3, seed=11)
+    sim.elect()
+    sim.settle()
+    behind = sim.followers()[0]
+    sim.network.taps.append(
+        lambda _, to, frame: None if to == behind.node_id and frame.append.entries else frame
+    )
+    assert sim.publish(b"seen").ok
+    read = sim.barrier(behind.node_id)
+    sim.run_for(0.1)
+    assert (read.done, behind.values()) == (None, [])
+    sim.network.taps.clear()
+    assert sim.run_until(lambda: read.ok)
+    assert behind.values() == [b"seen"]
+
+
 def test_deposed_leader_confirms_no_read() -> None:
     sim = SimCluster(3, seed=12)
     old = sim.elect()

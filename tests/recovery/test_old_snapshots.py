@@ -168,6 +168,21 @@ def test_a_link_that_is_older_than_the_fork_overwrites_nothing(make, settings):
     assert week.export("n3") == [b"tuesday-1", b"tuesday-2"]
 
 
+@pytest.mark.quick
+def test_a_broker_follows_no_leader_that_lacks_only_its_last_committed_entry(make):
+    week = make()
+    week.elect_anew(1)
+    week.publish(b"tuesday")
+    week.roll_back("n1", "n2")
+    intact = week.cluster.start("n3").engine.core
+    assert intact.commit_index == intact.journal.leaderships()[-1].first_index
+    week.cluster.pause("n3")
+    week.publish(b"wednesday")
+    week.cluster.resume("n3")
+    week.cluster.run_for(0.5)
+    assert week.export("n3") == [b"tuesday"]
+
+
 @pytest.mark.slow
 def test_readers_leave_the_intact_broker_and_only_those_of_its_version_fail(make):
     week = make()
