@@ -81,7 +81,7 @@ def test_delivering_the_earliest_record_leaves_the_later_ones(replica):
     assert TimerPlanner().due(replica.w) == math.inf
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.quick), *range(1, 8)])
 def test_stale_plans_race_with_replacements_and_cancellations(replica, seed):
     rng, now = Random(seed), T0
     waiting, expected, in_flight = {}, [], []
