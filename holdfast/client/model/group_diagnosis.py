@@ -244,7 +244,7 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
         case "resting":
             return f"{waiting} {wait}, but members ask for none: they are paused, or a breaker is open"
         case "delivery":
-            return f"{waiting} are on their way to free slots; if it stays so, brokers or network are slow"
+            return f"{waiting} {wait}, although slots are free; if it stays so, brokers or network are slow"
     return (
         f"{waiting} {wait}; the broker is of a later release, and names a cause that this one does not know"
     )
