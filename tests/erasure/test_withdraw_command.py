@@ -238,7 +238,8 @@ def test_a_guarded_topic_is_refused_and_a_guarded_target_is_named(shop, setting,
     assert word in refusal
     assert way_out in refusal
     assert os.listdir() == []
-    assert f"any copies in c stay, because it is {word}" in shop(f"{LINE} --yes").err
+    warning = f"any copies in c stay, because it is {word}; repeating this command later does not find them"
+    assert warning in shop(f"{LINE} --yes").err
     assert [numbers(shop, topic) for topic in "abc"] == [GOOD, GOOD, EVERYTHING]
 
 

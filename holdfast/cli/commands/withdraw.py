@@ -139,7 +139,7 @@ def _numbers(found: Withdrawal) -> str:
 def _cautions(found: Withdrawal) -> Iterator[str]:
     """Yield what the withdrawal leaves, and what it cannot undo."""
     for name, reason in found.skipped.items():
-        yield f"any copies in {name} stay, because {reason}"
+        yield f"any copies in {name} stay, because {reason}; repeating this command later does not find them"
     if found.hidden_topics:
         yield f"any copies stay in {counted(found.hidden_topics, 'topic')} for which you have no grant"
     yield from _groups(found)
