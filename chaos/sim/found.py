@@ -13,6 +13,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from holdfast.chaos.sim.plan import LATEST_GUESTS, Plan
@@ -43,15 +44,22 @@ def found_by() -> dict[str, list[Plan]]:
     return plans
 
 
-def search(sabotage: Sabotage) -> Iterator[tuple[Plan, str]]:
-    """Plans that find a planted bug and pass without it, made smaller; and the promise first broken."""
+def _candidates(kept: list[Plan]) -> Iterator[Plan]:
+    """Yield new plans, and between them the kept plans with other seeds."""
     # A bug that only one scenario has found is looked for in that scenario.
-    scenarios = {plan.scenario for plan in found_by().get(sabotage.name, [])}
+    scenarios = {plan.scenario for plan in kept}
     scenario = scenarios.pop() if len(scenarios) == 1 else ""
-    guests = sorted({guest for plan in found_by().get(sabotage.name, []) for guest in plan.guests})
+    guests = sorted({guest for plan in kept for guest in plan.guests})
     invited = guests if set(guests) & set(LATEST_GUESTS) else []
     for seed in range(1, _SEEDS + 1):
-        plan = with_guests(make_plan(seed, scenario=scenario), invited)
+        # A kept plan is short, and its faults are the ones that the bug needs, so it often finds it again.
+        yield from (replace(plan, seed=seed) for plan in kept)
+        yield with_guests(make_plan(seed, scenario=scenario), invited)
+
+
+def search(sabotage: Sabotage) -> Iterator[tuple[Plan, str]]:
+    """Plans that find a planted bug and pass without it, made smaller; and the promise first broken."""
+    for plan in _candidates(found_by().get(sabotage.name, [])):
         violations = run(plan, sabotage).violations
         if not violations:
             continue
