@@ -68,9 +68,9 @@ def search(sabotage: Sabotage) -> Iterator[tuple[Plan, str]]:
         def fails(smaller: Plan, promise: str = promise) -> bool:
             return any(found.promise == promise for found in run(smaller, sabotage).violations)
 
-        plan = shrink(plan, fails, runs=_SHRINKING)
-        if not run(plan).violations:
-            yield plan, promise
+        small = shrink(plan, fails, runs=_SHRINKING)
+        if not run(small).violations:
+            yield small, promise
 
 
 def main(names: list[str]) -> int:
