@@ -230,14 +230,15 @@ class Sessions:
         Args:
             done: when the client told what became of it, or used it in a transaction.
             partition_moves: its partition may be given to another member in spite of it.
-            trimmed: it may be gone from the log, and nobody can claim it of a new leader.
+            trimmed: it may be gone from the log. A new leader then cannot read its key, and keeps no lease.
         """
         one = self.by_name[handed.session]
         spot = (handed.topic, handed.partition, handed.offset)
         bound = handed.came + self._max_lease - SLACK
         if partition_moves:
             bound = min(bound, handed.came + self._handover - SLACK)
-        if handed.asked is not None and self.conditions is not None and self.conditions.stores_leases:
+        is_stored = handed.asked is not None and not trimmed
+        if is_stored and self.conditions is not None and self.conditions.stores_leases:
             # The lease of a call outlives its leader. The next leader reads its end on another clock.
             return min(done, bound, max(one.lost, one.over - self.conditions.skew_s))
         while True:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.chaos.checker.delivery_events import Unanswered
+from holdfast.chaos.checker.delivery_events import Conditions, Unanswered
 from holdfast.chaos.checker.history import Event
 
 from .delivery_kit import (
@@ -469,3 +469,17 @@ def test_a_lease_ends_if_a_new_leader_prefers_a_rival_claim(rival: Event) -> Non
 )
 def test_a_refusal_without_a_rival_claim_excuses_nothing(other: Event) -> None:
     assert after_a_claim(other) == {"key-overlap", "tenant-limit"}
+
+
+@pytest.mark.parametrize(
+    ("start", "new_leader", "broken"),
+    [(0, True, {"key-overlap", "key-order"}), (1, False, {"key-overlap"}), (1, True, set())],
+)
+def test_a_caller_keeps_its_key_unless_a_new_leader_finds_the_record_trimmed(start, new_leader, broken):
+    events = [
+        *(KEY, *log("ab", "kk", start=start), leader("n1", 1, 0.5), Conditions(20, stores_leases=True)),
+        *(handed(0, 2, key="k", asked=1.9, term=1), over("a1", 9)),
+        *([leader("n2", 2, 3)] if new_leader else []),
+        handed(1, 5, "b1", key="k", asked=4.9, term=2 if new_leader else 1),
+    ]
+    assert {each.promise for each in found(events)} == broken
