@@ -53,7 +53,7 @@ class Parcels(Drill):
     """
 
     name = "parcels"
-    summary = "the example with outbox and inbox, under kills, a failover, a refused row and new partitions"
+    summary = "the example with outbox and inbox, under kills, a failover, new partitions and a refused row"
     needs = frozenset({"kill"})
     plan = LoadPlan(singles=1, single_rate=20.0, bursts=0, impatient=0, members=1, replayers=0)
     limit_seconds = None
@@ -74,11 +74,17 @@ class Parcels(Drill):
         async with operating(scene) as operator, _service(scene, self._postgres) as service:
             await operator.run(f"apply {shlex.quote(str(_EXAMPLES / 'parcels/bus.toml'))} --yes")
             await service.start()
-            await _refuse_a_row(scene, bus, service)
+            await service.until_events_arrive()
             await operator.run(f"group seek {_GROUP} --to earliest --yes")
             await service.kill_each()
             lost = await _fail_over(scene, operator, service, self._postgres)
             await _repartition(scene, operator, service)
+            # The refusal comes last, because the relay's report of it would hold the repartitioning back.
+            # After kills of the relay and of a broker, even a withdrawn report can show for five minutes.
+            await _refuse_a_row(scene, bus, service)
+            # This seek also brings the copies that the move has skipped.
+            await operator.run(f"group seek {_GROUP} --to earliest --yes")
+            await service.kill_each()
 
             async def lag() -> int:
                 return sum(each.records for each in await bus.lag(_GROUP, linearizable=True))
@@ -104,11 +110,11 @@ class Parcels(Drill):
 
 async def _refuse_a_row(scene: Scene, bus: holdfast.Client, service: _Service) -> None:
     """Let a schema refuse one row while later rows of its parcel follow, and then send the row again."""
-    schema = await bus.schema(_OLD)
+    schema = await bus.schema(_NEW)
     if schema is None:
-        raise FailedPreconditionError("the example sets no schema")
+        raise FailedPreconditionError(f"the topic {_NEW} has no schema")
     strict = {"properties": {"status": {"not": {"const": _REFUSED_STATUS}}}}
-    await bus.set_schema(_OLD, strict, force=True)
+    await bus.set_schema(_NEW, strict, force=True)
     for status in (_REFUSED_STATUS, "repacked"):
         await service.add(_REFUSED_PARCEL, status)
     await service.until_none("SELECT 1 - count(*) FROM holdfast_outbox WHERE failed IS NOT NULL")
@@ -117,15 +123,8 @@ async def _refuse_a_row(scene: Scene, bus: holdfast.Client, service: _Service) -
     scene.require(
         {_REFUSED_STATUS, "repacked"}.isdisjoint(tracked), "refused-row-holds-its-key", str(tracked)
     )
-    await bus.set_schema(_OLD, schema.document, force=True)
+    await bus.set_schema(_NEW, schema.document, force=True)
     await service.resend()
-
-    async def reported() -> int:
-        activity = await bus.activity()
-        return len(activity.set_aside) + len(activity.unpublished)
-
-    # The report of a killed relay would hold the repartitioning back until it expires, after five minutes.
-    await until_none_left("the outbox's reports", reported)
 
 
 async def _fail_over(
@@ -167,9 +166,6 @@ async def _repartition(scene: Scene, operator: Operator, service: _Service) -> N
     await service.start_api(_NEW)
     await operator.run(f"repartition status {_OLD} --before deletion --quiet-for 100ms")
     await operator.run(f"topic delete {_OLD} --yes")
-    # This seek also brings the copies that the move has skipped.
-    await operator.run(f"group seek {_GROUP} --to earliest --yes")
-    await service.kill_each()
 
 
 class _Service:
