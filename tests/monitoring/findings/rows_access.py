@@ -106,6 +106,8 @@ async def lose_grant(scene, directory, *topics):
     for topic in topics:
         await shop.publish(topic, b"1")
     await scene.bus.disallow("shop", "publish", "*")
+    # A broker reloads its grants in the background, and answers this check only after it has done so.
+    assert not (await scene.bus.check_access("shop", "publish", topics[0])).allowed
     return shop
 
 
