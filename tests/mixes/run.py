@@ -276,8 +276,16 @@ class _Scenes:
             is_new = any(
                 not it.attempts and it.item.kind in STUCK | UNFIT for it in history.deliveries[sent:]
             )
-            if not is_new and not (is_searching and is_killing):
+            if not (is_new or self._has_backlog_moved(sent) or (is_searching and is_killing)):
                 return
+
+    def _has_backlog_moved(self, sent):
+        """Tell whether a live record has had its first attempt after the first ``sent`` deliveries."""
+        history = self._history
+        # After these actions, even the records that were handled before wait for a first attempt.
+        rewound = max(history.times_of("delete_group", "seek_group"), default=0.0)
+        earlier = {it.item for it in history.deliveries[:sent] if it.at >= rewound and not it.is_replayed}
+        return any(not it.is_replayed and it.item not in earlier for it in history.deliveries[sent:])
 
     def _bound(self):
         """Return the longest wait of a healthy record that the manual promises."""

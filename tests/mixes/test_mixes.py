@@ -30,6 +30,10 @@ FOUND = {
     "a full worker yields half": "1 concurrency=2 prefetch=least fair_by=key ordering=none "
     "tenant_concurrency=2 start_replay",
     "a cancel keeps a slot": "10004 semantics=exactly_once prefetch_bytes=100 rejected cancel_replay",
+    "a new group repeats a backlog": "4250372590004 ordering=none payload on_unknown_type=skip dead_letter "
+    "classify ack_timeout=5 max_unacked=8 where rate_limit=15/m on_replay=run replay.start=time replay.where "
+    "replay.time_basis=append keyless fails fails_in_replay parked fatal_error filter_error start_replay "
+    "cancel_replay delete_group retry_record dead_letter_record",
 }
 
 
