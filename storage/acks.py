@@ -9,8 +9,8 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 
-from holdfast.errors import StorageError
 from holdfast.storage import bits, flow_keys
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 _CHUNK = struct.Struct(">Q")
@@ -56,5 +56,5 @@ def drop(w: Writer, flow: bytes, limit: int, below: int | None = None) -> int:
 
 def _unpack(value: bytes) -> int:
     if len(value) != bits.CHUNK_BYTES:
-        raise StorageError("a row of settled records has the wrong length")
+        raise inconsistent("a row of settled records has the wrong length")
     return bits.unpack(value)

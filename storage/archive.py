@@ -13,8 +13,9 @@ from typing import NamedTuple, cast
 import msgspec
 from msgspec.structs import astuple, replace
 
-from holdfast.errors import StorageError, UnavailableError
+from holdfast.errors import UnavailableError
 from holdfast.storage.batch_rows import ChunkRow
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import ChunkSource, Reader, Table, Writer
 from holdfast.v1 import log_pb2
 
@@ -254,7 +255,7 @@ def object_of(r: Reader, chunk: ChunkRow) -> ObjectRow:
     """
     found = read_object(r, chunk.object_number)
     if found is None:
-        raise StorageError(f"{chunk}: the row of archive object {chunk.object_number} is missing")
+        raise inconsistent(f"{chunk}: the row of archive object {chunk.object_number} is missing")
     return found
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from holdfast.errors import StorageError
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 _APPLIED = b"configuration"
@@ -51,7 +51,7 @@ def read_notes(r: Reader) -> list[StoredConfiguration]:
     at = 0
     while at < len(value):
         if at + _NOTE.size > len(value):
-            raise StorageError("the stored configurations are truncated")
+            raise inconsistent("the stored configurations are truncated")
         index, length = _NOTE.unpack_from(value, at)
         at += _NOTE.size
         found.append(StoredConfiguration(index, value[at : at + length]))

@@ -1,4 +1,4 @@
-"""Makes the error for a damaged row, which names the row and says what can be done."""
+"""Makes the errors for damaged data, which name the damage and say what can be done."""
 
 from __future__ import annotations
 
@@ -52,3 +52,11 @@ def damaged_row(table: Table, key: bytes) -> DamagedRowError:
 def damaged_table(table: Table) -> DamagedRowError:
     """Build the error for a table whose pages are unreadable, or whose keys are out of place."""
     return DamagedRowError(table, b"", f"table {table.value} is damaged on this broker: {START_OVER}")
+
+
+def inconsistent(what: str) -> StorageError:
+    """Build the error for a row that is missing, malformed, or contradicts another row.
+
+    No checksum reports such damage: a damaged page can hide a row, or show an older version of it.
+    """
+    return StorageError(f"{what}, so this broker's data is damaged: {START_OVER}")

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import msgspec
 
-from holdfast.errors import StorageError
 from holdfast.storage import flow_keys
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 _ROW = struct.Struct(">QIIqB")
@@ -91,7 +91,7 @@ def _decode(value: bytes) -> FlowRow:
     discarded_end = restart_end + _DISCARDED.size
     ranges, rest = divmod(len(value) - discarded_end - _LOST.size, 2 * _LOST.size)
     if len(value) not in (end, restart_end, discarded_end) and (ranges < 0 or rest):
-        raise StorageError("a row of a group's partition has the wrong length")
+        raise inconsistent("a row of a group's partition has the wrong length")
     restart: tuple[int, int] = _RESTART.unpack_from(value, end) if len(value) > end else (0, 0)
     discarded: tuple[int, int] = (
         _DISCARDED.unpack_from(value, restart_end) if len(value) > restart_end else (0, 0)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from holdfast.errors import StorageError
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 _KEY = struct.Struct(">I16s")
@@ -41,7 +41,7 @@ def read(r: Reader, topic_id: int, digest: bytes, now_us: int) -> IdempotencyEnt
     if value is None:
         return None
     if len(value) != _PLACE.size:
-        raise StorageError("the entry of an idempotency key has the wrong length")
+        raise inconsistent("the entry of an idempotency key has the wrong length")
     entry = IdempotencyEntry(*_PLACE.unpack(value))
     return entry if entry.expires_us > now_us else None
 

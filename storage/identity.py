@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from holdfast.errors import DataDirectoryError, StorageError
+from holdfast.errors import DataDirectoryError
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.data_directory import DataDirectory
 from holdfast.storage.lmdb_store import DEFAULT_MAP_SIZE, LmdbStore
 from holdfast.storage.port import Reader, Table, Writer
@@ -69,7 +70,7 @@ def read_identity(r: Reader) -> tuple[int, str, str] | None:
     if version is None:
         return None
     if len(version) != _U32.size:
-        raise StorageError("the stored format version is damaged")
+        raise inconsistent("the stored format version has the wrong length")
     cluster = r.get(Table.META, _CLUSTER) or b""
     node = r.get(Table.META, _NODE) or b""
     return _U32.unpack(version)[0], cluster.decode(), node.decode()

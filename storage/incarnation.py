@@ -11,7 +11,7 @@ import struct
 
 import msgspec
 
-from holdfast.errors import StorageError
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 _OWN = b"incarnation"
@@ -57,7 +57,7 @@ def read(r: Reader) -> Incarnation | None:
     if value is None:
         return None
     if len(value) != _ROW.size:
-        raise StorageError("the name of the data directory is damaged")
+        raise inconsistent("the name of the data directory has the wrong length")
     return Incarnation(*_ROW.unpack(value))
 
 

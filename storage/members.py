@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import msgspec
 
-from holdfast.errors import StorageError
 from holdfast.storage import flow_keys
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 _ROW = struct.Struct(">BIqB")
@@ -95,6 +95,6 @@ def _decode(value: bytes) -> MemberRow:
     flags, grace_ms, joined, length = _ROW.unpack_from(value)
     end = _ROW.size + length
     if len(value) < end or (len(value) > end) != bool(flags & (_HAS_LEASE | _HAS_TOPICS)):
-        raise StorageError("a member's row has the wrong length")
+        raise inconsistent("a member's row has the wrong length")
     lease, topics = (b"", tuple(value[end:].decode().split())) if flags & _HAS_TOPICS else (value[end:], ())
     return MemberRow(value[_ROW.size : end].decode(), bool(flags & _FIXED), grace_ms, joined, lease, topics)

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from enum import Enum
 
-from holdfast.errors import StorageError
 from holdfast.storage import journal
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 KEY = b"raft.member"
@@ -38,7 +38,7 @@ def read(r: Reader) -> Membership | None:
         try:
             return Membership(value)
         except ValueError:
-            raise StorageError(f"the membership mark is damaged: {value.hex()}") from None
+            raise inconsistent(f"the membership mark {value.hex()} is unknown") from None
     return None if journal.is_blank(r) else Membership.JOINED
 
 

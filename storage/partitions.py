@@ -29,7 +29,7 @@ from holdfast.errors import StorageError
 from holdfast.storage import archive, bits, compactions, journal, references
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow, _Bytes
-from holdfast.storage.damage import DamagedRowError, damaged_row
+from holdfast.storage.damage import DamagedRowError, damaged_row, inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import records_pb2
 
@@ -516,7 +516,7 @@ def trim(
     """
     state = read_state(w, topic_id, partition)
     if state is None:
-        raise StorageError(f"there is no partition {partition} of topic {topic_id} to trim")
+        raise inconsistent(f"there is no partition {partition} of topic {topic_id} to trim")
     dropped = batches_below(w, topic_id, partition, state.start_offset, before_offset, limit)
     if not dropped:
         return state

@@ -10,7 +10,7 @@ import struct
 
 import msgspec
 
-from holdfast.errors import StorageError
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 _KEY = struct.Struct(">IIQ")  # The key is a topic id, a partition and a producer id.
@@ -64,8 +64,8 @@ def read(r: Reader, topic_id: int, partition: int, producer_id: int) -> Producer
     epoch, last_sequence, last_time, n = _HEAD.unpack_from(value)
     packed = value[_HEAD.size :]
     if len(packed) != n * _RECENT.size:
-        raise StorageError(
-            f"state of producer {producer_id} in topic {topic_id} partition {partition} is damaged"
+        raise inconsistent(
+            f"the row of producer {producer_id} in topic {topic_id} partition {partition} has a wrong length"
         )
     return ProducerRow(epoch, last_sequence, last_time, packed)
 

@@ -10,8 +10,8 @@ import struct
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from holdfast.errors import StorageError
 from holdfast.storage import journal, waste
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 _COUNTED = struct.Struct(">I")
@@ -88,7 +88,7 @@ def release(w: Writer, log_index: int, batches: int, weight: int) -> None:
     """
     old = read(w, log_index)
     if old.batches < batches:
-        raise StorageError(f"log entry {log_index} has fewer references than batches")
+        raise inconsistent(f"log entry {log_index} has fewer references than batches")
     if old.batches > batches:
         write(w, log_index, References(old.batches - batches, max(old.weight - weight, 0), old.size))
     else:

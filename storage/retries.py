@@ -8,8 +8,8 @@ from enum import IntEnum
 
 import msgspec
 
-from holdfast.errors import StorageError
 from holdfast.storage import flow_keys
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 _OFFSET = struct.Struct(">Q")
@@ -153,7 +153,7 @@ def _decode(value: bytes) -> RetryRow:
         if len(value) == at + _WIDTH.size:
             (width,), at = _WIDTH.unpack_from(value, at), len(value)
     if at != len(value):
-        raise StorageError("a row of a waiting record has the wrong length")
+        raise inconsistent("a row of a waiting record has the wrong length")
     is_postponed, state = state >= _POSTPONED, State(state & ~_POSTPONED)
     return RetryRow(
         attempts, losses, state, due, first, queue_id, tuple(errors), traceback, width, is_postponed

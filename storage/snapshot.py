@@ -20,6 +20,7 @@ import msgspec
 
 from holdfast.errors import StorageError
 from holdfast.storage import configuration, identity, journal
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Staged, Store, Table, Writer
 from holdfast.v1 import log_pb2
 
@@ -101,7 +102,7 @@ def point(r: Reader) -> SnapshotPoint:
     applied = journal.read_meta(r).applied_index
     term = journal.verified_term(r, applied)
     if term is None:
-        raise StorageError(f"the applied entry {applied} is not in the log")
+        raise inconsistent(f"the applied entry {applied} is not in the log")
     return SnapshotPoint(applied, term)
 
 
@@ -446,7 +447,7 @@ def _rows(r: Reader, table: Table, last_index: int, payload: bool) -> Iterable[t
         return ()
     last = r.last_key(Table.REFS)
     if last is not None and last > journal.row_key(last_index):
-        raise StorageError(f"the state refers to a log entry that is not there: {last.hex()}")
+        raise inconsistent(f"the state refers to a log entry that is not there: {last.hex()}")
     return journal.referenced_rows(r)
 
 

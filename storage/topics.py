@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from holdfast.errors import StorageError
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
 # Keys: "i" + id -> row; "n" + name -> id; "x" -> next id. A row holds its fixed fields and then the name.
@@ -73,7 +73,7 @@ def find(r: Reader, name: str) -> TopicRow | None:
     (topic_id,) = _U32.unpack(value)
     row = read(r, topic_id)
     if row is None:
-        raise StorageError(f"topic {name!r} has id {topic_id}, which is not defined")
+        raise inconsistent(f"topic {name!r} has id {topic_id}, which is not defined")
     return row
 
 
@@ -124,9 +124,9 @@ def write(w: Writer, row: TopicRow) -> None:
     holder = w.get(Table.TOPICS, by_name)
     known = read(w, row.id)
     if holder is not None and _U32.unpack(holder)[0] != row.id:
-        raise StorageError(f"topic name {row.name!r} belongs to topic {_U32.unpack(holder)[0]}")
+        raise inconsistent(f"topic name {row.name!r} belongs to topic {_U32.unpack(holder)[0]}")
     if known is not None and known.name != row.name:
-        raise StorageError(f"topic {row.id} is named {known.name!r}, not {row.name!r}")
+        raise inconsistent(f"topic {row.id} is named {known.name!r}, not {row.name!r}")
     if known is None and (forgotten := w.get(Table.TOPICS, _FORGOTTEN)) and not any(deleted(w, row.name)):
         # An earlier topic of this name may have been deleted, and its "d" row merged into the "f" row. Assume
         # so, because a needless warning to readers is better than a silent gap.

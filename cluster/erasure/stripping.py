@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from google.protobuf.message import Message
 
 from holdfast.cluster.commands import ENTRY_OVERHEAD, OP_OVERHEAD, decode_entry, encode_entry, encode_op
-from holdfast.errors import StorageError
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.journal import ROW_HEADER, EntryKind, JournalRow
 from holdfast.v1 import log_pb2
 
@@ -58,7 +58,7 @@ def strip(row: JournalRow, wanted: Iterable[tuple[int, int]], applied_index: int
             framed.append(encode_op(_NOTHING, [bytes(end - at - OP_OVERHEAD)]))
         at = end
     if left:
-        raise StorageError(f"an index row points outside the batches of log entry {row.index}")
+        raise inconsistent(f"an index row points outside the batches of log entry {row.index}")
     if b"".join(framed) == entry[ENTRY_OVERHEAD:at]:
         return row
     framed.append(encode_op(_NOTHING, [_INDEX.pack(applied_index)]))

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from holdfast.errors import OffsetOutOfRangeError, StorageError, UnknownPartitionError, UnknownTopicError
+from holdfast.errors import OffsetOutOfRangeError, UnknownPartitionError, UnknownTopicError
 from holdfast.storage import partitions, producers, topics
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.producers import ProducerRow
@@ -91,7 +92,7 @@ def partition_state(r: Reader, topic: TopicRow, partition: int) -> PartitionStat
     """
     state = partitions.read_state(r, topic.id, partition)
     if state is None:
-        raise StorageError(f"partition {partition} of topic {topic.name!r} has no state")
+        raise inconsistent(f"partition {partition} of topic {topic.name!r} has no state")
     return state
 
 

@@ -6,8 +6,9 @@ from google.protobuf.message import DecodeError
 
 from holdfast.cluster import group_definition
 from holdfast.cluster.group_definition import Definition
-from holdfast.errors import StorageError, UnknownGroupError
+from holdfast.errors import UnknownGroupError
 from holdfast.storage import flow_keys, flows, groups, members, retries, topics
+from holdfast.storage.damage import inconsistent
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
@@ -64,7 +65,7 @@ def stored(row: GroupRow) -> log_pb2.GroupRow:
     try:
         return log_pb2.GroupRow.FromString(row.definition)
     except DecodeError as error:
-        raise StorageError(f"the definition of a group does not parse: {error}") from error
+        raise inconsistent(f"the definition of a group does not parse: {error}") from error
 
 
 def definition_of(row: GroupRow) -> Definition | None:

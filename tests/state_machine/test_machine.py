@@ -109,8 +109,18 @@ def test_a_missing_row_is_damage_not_a_result() -> None:
     replica.topic()
     for key in list(replica.w.scan_keys(Table.PARTITIONS)):
         replica.w.delete(Table.PARTITIONS, key)
-    with pytest.raises(StorageError, match="has no state"):
+    with pytest.raises(StorageError, match=r"has no state.*empty its data directory"):
         replica.run(append(1))
+
+
+def test_a_name_without_its_topic_is_damage_with_a_cure() -> None:
+    replica = Replica()
+    replica.topic()
+    for key in list(replica.w.scan_keys(Table.TOPICS)):
+        if not key.startswith(b"n"):
+            replica.w.delete(Table.TOPICS, key)
+    with pytest.raises(StorageError, match=r"is not defined.*empty its data directory"):
+        replica.topic()
 
 
 def test_reset_forgets_what_an_aborted_transaction_said() -> None:
