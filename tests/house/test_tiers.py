@@ -79,6 +79,12 @@ def test_the_quick_tests_that_were_measured_as_long_start_first(project):
 
 
 @pytest.mark.slow
+def test_the_longest_test_starts_first(project):
+    (project / "tests/test_z.py").write_text("import pytest\n@pytest.mark.longest\ndef test_sweep(): pass\n")
+    assert next(iter(run(project))) == "tests/test_z.py::test_sweep"
+
+
+@pytest.mark.slow
 def test_each_half_of_the_slow_tests_imports_only_its_own_files(project):
     (project / "tests/e2e").mkdir()
     (project / "tests/e2e/test_b.py").write_text("raise ImportError\n")

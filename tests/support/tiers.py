@@ -116,6 +116,7 @@ def pytest_configure(config):
         f"slow: takes {SLOW_SECONDS} s or more; this mark counts until {RECORD} has the test",
         "real_time: set by the test's folder; `make test-slow` gives such tests the cores first",
         "quick: stays in `make test`, however long it takes",
+        "longest: starts before all other tests; one test has it, because a worker keeps its next test too",
         "release(but=[ID, ...]): runs only in `make release-check`, except with these parameters",
     ):
         config.addinivalue_line("markers", mark)
@@ -157,6 +158,7 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker("real_time")
     long = {test for test, seconds in recorded.items() if seconds >= LONG_SECONDS}
     items.sort(key=lambda item: not (item.nodeid in long and item.get_closest_marker("quick")))
+    items.sort(key=lambda item: not item.get_closest_marker("longest"))
 
 
 def _marks_of(item, seconds):

@@ -9,7 +9,11 @@ import pytest
 
 @pytest.mark.timeout(3600)
 @pytest.mark.release(but=["sample"])
-@pytest.mark.parametrize("options", [["--places=12", "--ending=kill"], []], ids=["sample", "all"])
+@pytest.mark.parametrize(
+    "options",
+    [["--places=12", "--ending=kill"], pytest.param([], marks=pytest.mark.longest)],
+    ids=["sample", "all"],
+)
 def test_no_damage_goes_unnoticed(options):
     command = [sys.executable, "-m", "holdfast.chaos.damage", *options]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
