@@ -54,14 +54,14 @@ class Withdrawer(Actor):
 
     async def _round(self, bus: Client, number: int) -> None:
         await self._write(bus, number)
-        start = await bus.cut()
+        start, last_before = await bus.cut(), self._count
         covers = await self._write(bus, number, is_window=True)
         end = await bus.cut()
         await self.pause(0.0, self.rng.choice((0.0, 0.0, 0.3)))
         where = f"json.round == {number} && json.bad"
         preview = await bus.withdraw(WASTE, start=start, end=end, where=where, dry_run=True)
         await self._write(bus, number)
-        if self.rng.random() < 0.5:
+        if self.rng.random() < 0.5 and self._is_copied_through(last_before):
             # Routes are fast, so only a seek makes them copy the window while the withdrawal begins.
             await bus.seek_route(_COPIES, start)
         await self.pause(0.0, self.rng.choice((0.0, 0.3)))
@@ -77,6 +77,16 @@ class Withdrawer(Actor):
             if is_same and node.node_id not in done.unconfirmed_brokers:
                 with suppress(StorageError), cluster.read(node) as reader:
                     note.readable[node.node_id] = [name for _, name in _records(reader) if name in covers]
+
+    def _is_copied_through(self, last: int) -> bool:
+        """Tell whether the first route has copied the records up to a number, so that a seek skips none."""
+        cluster = self.front.cluster
+        if (leader := cluster.leader()) is not None:
+            with suppress(StorageError), cluster.read(leader) as reader:
+                held = set(_records(reader))
+                waiting = (name for topic, name in held if topic == WASTE and (_COPIES, name) not in held)
+                return all(int(name.rpartition("-")[2]) > last for name in waiting)
+        return False
 
     async def _write(self, bus: Client, number: int, *, is_window: bool = False) -> list[str]:
         """Publish a few records in one transaction, and return the ids of those that are to be withdrawn."""
