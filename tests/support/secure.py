@@ -43,6 +43,8 @@ async def single(folder: Path, **more: Any) -> AsyncIterator[Broker]:
     settings = make(listen="127.0.0.1:0", data_dir=folder / "data", tls=files | more.pop("tls", {}), **more)
     async with Broker(settings) as broker:
         await broker.wait_ready()
+        # A new cluster raises its feature level with a log entry, which a test must not take for its own.
+        await broker.wait_level()
         yield broker
 
 
