@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from typing import TypeVar, cast
@@ -42,7 +43,7 @@ class Log:
         values: the records from ``start`` on; None: a hole.
     """
 
-    __slots__ = ("_seen", "end", "known", "start", "values")
+    __slots__ = ("_seen", "_trims", "end", "known", "start", "values")
 
     def __init__(self, replica: Replica | None = None) -> None:
         self.known = replica is not None
@@ -51,6 +52,7 @@ class Log:
         self.values: Sequence[str | None] = ()
         # Offsets that no replica holds any more (or of a topic without replicas): the first value seen.
         self._seen: dict[int, str] = {}
+        self._trims = [] if replica is None else replica.trims
         if replica is None:
             return
         self.start = replica.start_offset
@@ -70,6 +72,13 @@ class Log:
     def holds(self, offset: int) -> bool:
         """True when the log at rest has a record there."""
         return self.known and self.at(offset) is not None
+
+    def kept_until(self, offset: int) -> float:
+        """Return the time until which retention had certainly not removed a record."""
+        if offset >= self.start:
+            return math.inf
+        step = bisect_right(self._trims, offset, key=lambda trim: trim[0])
+        return self._trims[step][1] if step < len(self._trims) else -math.inf
 
     def contradiction(self, offset: int, value: str) -> str:
         """Why ``value`` cannot have been seen at ``offset``; empty: it can.

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Callable, Iterator
 
 import xxhash
 
@@ -15,6 +16,7 @@ from holdfast.chaos.sim.erasers import PEOPLE
 from holdfast.chaos.sim.routing import ROUTED
 from holdfast.chaos.sim.withdrawers import WASTE
 from holdfast.cluster.state.audited import AUDIT_TOPIC
+from holdfast.cluster.state.events import PartitionTrimmed
 from holdfast.records import decode_batch
 from holdfast.storage import partitions, snapshot, topics
 from holdfast.storage.port import Table
@@ -22,7 +24,25 @@ from holdfast.storage.port import Table
 _JUDGED_APART = (AUDIT_TOPIC, replayed_group.OUTPUT, timers.TOPIC)
 
 
-def read_replicas(cluster: SimCluster) -> Iterator[Replica]:
+class Trims:
+    """Notes when each step of retention was first applied, on any node."""
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        self._now = now
+        self._steps: dict[tuple[int, int], list[tuple[int, float]]] = defaultdict(list)
+
+    def note(self, event: object) -> None:
+        """Take an event of a state machine."""
+        if isinstance(event, PartitionTrimmed):
+            steps = self.of(event.topic_id, event.partition)
+            if not steps or event.start_offset > steps[-1][0]:
+                steps.append((event.start_offset, self._now()))
+
+    def of(self, topic_id: int, partition: int) -> list[tuple[int, float]]:
+        return self._steps[topic_id, partition]
+
+
+def read_replicas(cluster: SimCluster, trims: Trims | None = None) -> Iterator[Replica]:
     """Every partition of every node, record by record.
 
     Raises:
@@ -59,6 +79,7 @@ def read_replicas(cluster: SimCluster) -> Iterator[Replica]:
                         records,
                         content.hexdigest(),
                         appended,
+                        trims.of(topic.id, number) if trims else [],
                     )
 
 

@@ -34,7 +34,7 @@ from holdfast.chaos.sim.plan import Plan
 from holdfast.chaos.sim.prober import Prober
 from holdfast.chaos.sim.promises import violation
 from holdfast.chaos.sim.refusals import random_refusals
-from holdfast.chaos.sim.replicas import differing_rows, read_replicas
+from holdfast.chaos.sim.replicas import Trims, differing_rows, read_replicas
 from holdfast.chaos.sim.reshaping import Rebalance
 from holdfast.chaos.sim.restores import Restores
 from holdfast.chaos.sim.rollbacks import Rollbacks
@@ -161,15 +161,17 @@ class Run:
             settings = replace(settings, max_level=LATEST, upgrade_wait=_UPGRADE_WAIT_S)
         if "floods" in plan.guests:
             settings = replace(settings, max_proposal_bytes=NARROW_BYTES)
-        self.cluster = cluster = SimCluster(
+        self._trims = Trims(lambda: self.cluster.world.now)
+        self.cluster: SimCluster = SimCluster(
             plan.nodes,
             seed=plan.seed,
             settings=settings,
             cures=sabotage.cures,
-            machine=StateMachine,
+            machine=lambda: StateMachine(events=self._trims.note),
             start=False,
             spares=plan.spares or 0,
         )
+        cluster = self.cluster
         if plan.spares is not None:
             for node_id in cluster.founders:
                 cluster.nodes[node_id].max_level = plan.level
@@ -271,7 +273,7 @@ class Run:
         cluster.bucket.calm()
         self.workloads.ebb()
         self._come_to_rest()
-        self.history.events.extend(read_replicas(cluster))
+        self.history.events.extend(read_replicas(cluster, self._trims))
         if "gatekeepers" in self.plan.guests:
             self.history.events.extend(read_access(cluster))
         if {"routes", "repairs"} & set(self.plan.guests):

@@ -65,8 +65,8 @@ def _overlap(view: View, flow: Flow, findings: Findings) -> None:
                     _tell_overlap(flow, first, handed, until, findings)
                 del holders[client]
         done = flow.stories[handed.offset].done(handed)
-        trimmed = handed.offset < flow.log.start
-        until = flow.group.sessions.held_until(handed, done, partition_moves=by_partition, trimmed=trimmed)
+        kept = flow.log.kept_until(handed.offset)
+        until = flow.group.sessions.held_until(handed, done, partition_moves=by_partition, kept_until=kept)
         mine = handed.client if by_partition else ""
         if mine not in holders or holders[mine][0] < until:
             holders[mine] = until, handed

@@ -223,22 +223,26 @@ class Sessions:
         return bisect_left(self.losses, end) - bisect_right(self.losses, begin - self.noticed_within)
 
     def held_until(
-        self, handed: Handed, done: float, *, partition_moves: bool, trimmed: bool = False
+        self, handed: Handed, done: float, *, partition_moves: bool, kept_until: float = math.inf
     ) -> float:
-        """Until when a record was certainly leased to the client that it was handed to.
+        """Return the time until which a record was certainly leased to the client that it was handed to.
 
         Args:
             done: when the client told what became of it, or used it in a transaction.
             partition_moves: its partition may be given to another member in spite of it.
-            trimmed: it may be gone from the log. A new leader then cannot read its key, and keeps no lease.
+            kept_until: from then on, it may be gone from the log.
         """
+        # A new leader cannot read the key of a record that is gone, and so keeps no lease for that record.
+        unguarded = max(self.by_name[handed.session].lost, kept_until - SLACK)
+        return min(self._leased_until(handed, done, partition_moves), unguarded)
+
+    def _leased_until(self, handed: Handed, done: float, partition_moves: bool) -> float:
         one = self.by_name[handed.session]
         spot = (handed.topic, handed.partition, handed.offset)
         bound = handed.came + self._max_lease - SLACK
         if partition_moves:
             bound = min(bound, handed.came + self._handover - SLACK)
-        is_stored = handed.asked is not None and not trimmed
-        if is_stored and self.conditions is not None and self.conditions.stores_leases:
+        if handed.asked is not None and self.conditions is not None and self.conditions.stores_leases:
             # The lease of a call outlives its leader. The next leader reads its end on another clock.
             return min(done, bound, max(one.lost, one.over - self.conditions.skew_s))
         while True:
@@ -247,7 +251,7 @@ class Sessions:
                     bound = min(bound, begin + self._ack_timeout - SLACK)
             end = min(one.lost, bound)
             following = one.following
-            if done <= end or bound <= one.lost or following is None or trimmed or spot not in following.held:
+            if done <= end or bound <= one.lost or following is None or spot not in following.held:
                 return min(done, end)
             if following.at > end + self._rejoin - SLACK or self._lost_to_rival(spot, one, following):
                 return end

@@ -49,8 +49,8 @@ def _may_follow(other: Handed, handed: Handed) -> bool:
 
 def _until(group: Group, flow: Flow, handed: Handed) -> float:
     done = flow.stories[handed.offset].done(handed)
-    trimmed = handed.offset < flow.log.start
-    return group.sessions.held_until(handed, done, partition_moves=False, trimmed=trimmed)
+    kept = flow.log.kept_until(handed.offset)
+    return group.sessions.held_until(handed, done, partition_moves=False, kept_until=kept)
 
 
 def _tenant(view: View, handed: Handed) -> str | None:

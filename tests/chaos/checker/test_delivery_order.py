@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from holdfast.chaos.checker.delivery_events import Conditions, Unanswered
-from holdfast.chaos.checker.history import Event
+from holdfast.chaos.checker.history import Event, Replica
 
 from .delivery_kit import (
     FAIL,
@@ -481,5 +482,21 @@ def test_a_caller_keeps_its_key_unless_a_new_leader_finds_the_record_trimmed(sta
         *(handed(0, 2, key="k", asked=1.9, term=1), over("a1", 9)),
         *([leader("n2", 2, 3)] if new_leader else []),
         handed(1, 5, "b1", key="k", asked=4.9, term=2 if new_leader else 1),
+    ]
+    assert {each.promise for each in found(events)} == broken
+
+
+@pytest.mark.parametrize("asked", [None, 1.9], ids=["stream", "call"])
+@pytest.mark.parametrize(
+    ("trims", "broken"),
+    [([(1, 4.0)], set()), ([(1, 7.0)], {"key-overlap"}), ([(0, 4.0), (1, 7.0)], {"key-overlap"})],
+)
+def test_a_trim_after_the_second_delivery_excuses_nothing(trims, broken, asked):
+    stored = [replace(it, trims=trims) if isinstance(it, Replica) else it for it in log("ab", "kk", start=1)]
+    claim = [joined("a1"), joined("a2", 3.5, held=[0])] if asked is None else []
+    events = [
+        *(KEY, *stored, leader("n1", 1, 0.5), Conditions(20, stores_leases=True), *claim),
+        *(handed(0, 2, key="k", asked=asked, term=1), over("a1", 3 if claim else 9), leader("n2", 2, 3)),
+        handed(1, 5, "b1", key="k", asked=4.9, term=2),
     ]
     assert {each.promise for each in found(events)} == broken
