@@ -14,6 +14,7 @@ from holdfast.chaos.checker.erasure_events import MustStay, WithdrawalAsked, Wit
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.actor import Actor
 from holdfast.chaos.sim.cluster import SimCluster
+from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
 from holdfast.errors import HoldfastError, StorageError
 from holdfast.records import decode_batch
@@ -28,7 +29,10 @@ _COPIES, _CHAINED, _DEAD = (f"{WASTE}.{name}" for name in ("copies", "chained", 
 class Withdrawer(Actor):
     """Publishes good and bad records before, in and after a window, and withdraws the window's bad ones."""
 
-    _count = 0
+    def __init__(self, front: Front, history: History, name: str) -> None:
+        super().__init__(front, history, name)
+        self._count = 0
+        self._written: list[str] = []
 
     async def live(self) -> None:
         async with self.client() as bus:
@@ -54,14 +58,14 @@ class Withdrawer(Actor):
 
     async def _round(self, bus: Client, number: int) -> None:
         await self._write(bus, number)
-        start, last_before = await bus.cut(), self._count
+        start, earlier = await bus.cut(), list(self._written)
         covers = await self._write(bus, number, is_window=True)
         end = await bus.cut()
         await self.pause(0.0, self.rng.choice((0.0, 0.0, 0.3)))
         where = f"json.round == {number} && json.bad"
         preview = await bus.withdraw(WASTE, start=start, end=end, where=where, dry_run=True)
         await self._write(bus, number)
-        if self.rng.random() < 0.5 and self._is_copied_through(last_before):
+        if self.rng.random() < 0.5 and self._are_copied(earlier):
             # Routes are fast, so only a seek makes them copy the window while the withdrawal begins.
             await bus.seek_route(_COPIES, start)
         await self.pause(0.0, self.rng.choice((0.0, 0.3)))
@@ -78,14 +82,13 @@ class Withdrawer(Actor):
                 with suppress(StorageError), cluster.read(node) as reader:
                     note.readable[node.node_id] = [name for _, name in _records(reader) if name in covers]
 
-    def _is_copied_through(self, last: int) -> bool:
-        """Tell whether the first route has copied the records up to a number, so that a seek skips none."""
+    def _are_copied(self, names: list[str]) -> bool:
+        """Tell whether the first route has copied all stored records of these, so that a seek skips none."""
         cluster = self.front.cluster
         if (leader := cluster.leader()) is not None:
             with suppress(StorageError), cluster.read(leader) as reader:
                 held = set(_records(reader))
-                waiting = (name for topic, name in held if topic == WASTE and (_COPIES, name) not in held)
-                return all(int(name.rpartition("-")[2]) > last for name in waiting)
+                return all((_COPIES, name) in held for name in names if (WASTE, name) in held)
         return False
 
     async def _write(self, bus: Client, number: int, *, is_window: bool = False) -> list[str]:
@@ -94,6 +97,7 @@ class Withdrawer(Actor):
         for is_bad in self.rng.sample((True, True, True, False, False), 5)[: self.rng.randint(3, 5)]:
             self._count += 1
             records[f"{self.name}-{self._count}"] = is_bad
+        self._written += records
         async with bus.transaction() as transaction:
             for name, is_bad in records.items():
                 transaction.publish(
