@@ -28,11 +28,11 @@ REPORTS = Path(__file__).resolve().parents[2] / "drill-reports"
 def verdict(soak: Soak) -> tuple[str, list[str], bool]:
     """The last line, what to know beside it, and whether all is well."""
     watch, load, ledger = soak.watch, soak.load, soak.load.ledger
-    unjudged = watch.unjudged()
-    trends = {name: trend for name, trend in watch.trends().items() if name not in unjudged}
+    trends = watch.trends()
+    unjudged = [name for name, trend in trends.items() if trend.too_short]
     notes = []
     for name, trend in trends.items():
-        if "rows" not in name or not trend.flat:
+        if not trend.too_short and ("rows" not in name or not trend.flat):
             notes.append(
                 f"{name}: mean {trend.mean:.1f}, grew by {trend.growth:+.2f} in the judged part "
                 f"({trend.per_hour:+.1f} per hour){'' if trend.flat else ': NOT FLAT'}"

@@ -25,12 +25,14 @@ class Trend:
         growth: of the line over the judged part, same unit.
         per_hour: the same rate over an hour.
         flat: by the rule of this module.
+        too_short: the series looks flat, but is too short to prove that.
     """
 
     mean: float
     growth: float
     per_hour: float
     flat: bool
+    too_short: bool = False
 
 
 def slope(points: Sequence[Point]) -> float:
@@ -67,8 +69,13 @@ def judge(
     warm_up: float = WARM_UP,
     share: float = SHARE,
     allowance: float = ALLOWANCE_MB,
+    needs_s: float = 0.0,
 ) -> Trend:
-    """The trend after the warm-up. Shrinking is flat; so is a series without samples."""
+    """Return the trend after the warm-up. Shrinking is flat; so is a series without samples.
+
+    Args:
+        needs_s: a series must be this long to prove that it is flat.
+    """
     if not points:
         return Trend(0.0, 0.0, 0.0, True)
     begin, end = points[0][0], points[-1][0]
@@ -76,4 +83,5 @@ def judge(
     rate = slope(judged)
     mean = sum(v for _, v in judged) / len(judged)
     growth = rate * (judged[-1][0] - judged[0][0])
-    return Trend(mean, growth, rate * 3600, growth <= max(share * mean, allowance))
+    flat = growth <= max(share * mean, allowance)
+    return Trend(mean, growth, rate * 3600, flat, too_short=flat and end - begin < needs_s)

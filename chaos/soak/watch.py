@@ -33,8 +33,8 @@ SAWTOOTH_RUN_S = _BACKUP_CYCLE_S / WARM_UP
 _COUNT_ALLOWANCES = {"threads": 8, "descriptors": 8, "metric series": 2000}
 
 
-def _judge_rows(points: list[Point]) -> Trend:
-    return judge(points, share=0.1, allowance=500)
+def _judge_rows(points: list[Point], *, needs_s: float = 0.0) -> Trend:
+    return judge(points, share=0.1, allowance=500, needs_s=needs_s)
 
 
 @dataclass
@@ -88,22 +88,16 @@ class Watch:
                     found[f"{node} rows of {table}"] = _judge_rows(rows)
         return found
 
-    def unjudged(self) -> list[str]:
-        """Name the sawtooths that look flat, but whose samples are too short to prove it."""
-        return [
-            name
-            for node in self.steady
-            if self.nodes[node][-1][0] - self.nodes[node][0][0] < SAWTOOTH_RUN_S
-            for name, trend in self._sawtooth_trends(node).items()
-            if trend.flat
-        ]
-
     def _sawtooth_trends(self, node: str) -> dict[str, Trend]:
         """Judge the series that rise and fall with the backups by their troughs."""
         sizes = {"memory": self.rss_mb(node), "data": [(t, s.used / MB) for t, s in self.nodes[node]]}
-        found = {f"{node} {name}": judge(troughs(points, _BACKUP_CYCLE_S)) for name, points in sizes.items()}
+        found = {
+            f"{node} {name}": judge(troughs(points, _BACKUP_CYCLE_S), needs_s=SAWTOOTH_RUN_S)
+            for name, points in sizes.items()
+        }
         for table in _OF_THE_LOG:
-            found[f"{node} rows of {table}"] = _judge_rows(troughs(self.rows(node, table), _BACKUP_CYCLE_S))
+            rows = troughs(self.rows(node, table), _BACKUP_CYCLE_S)
+            found[f"{node} rows of {table}"] = _judge_rows(rows, needs_s=SAWTOOTH_RUN_S)
         return found
 
     def save(self, path: Path) -> None:
