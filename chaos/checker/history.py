@@ -230,7 +230,7 @@ class Replica(msgspec.Struct, tag=True, gc=False):
         content: a hash over the stored bytes of the partition's batches, hex.
         appended: (first offset, append time in microseconds) of each batch, of topics that take
             idempotency keys; without them all counts as appended at once.
-        trims: (new first offset, time) of each step of retention, ascending; empty: they were not watched.
+        trims: (new first offset, time) of each step of retention, ascending. Only the simulator notes them.
     """
 
     node: str

@@ -52,7 +52,7 @@ def _candidates(kept: list[Plan]) -> Iterator[Plan]:
     guests = sorted({guest for plan in kept for guest in plan.guests})
     invited = guests if set(guests) & set(LATEST_GUESTS) else []
     for seed in range(1, _SEEDS + 1):
-        # A kept plan is short, and its faults are the ones that the bug needs, so it often finds it again.
+        # A kept plan has the faults that the bug needs, so it often finds the bug again.
         yield from (replace(plan, seed=seed) for plan in kept)
         yield with_guests(make_plan(seed, scenario=scenario), invited)
 

@@ -32,18 +32,19 @@ class Trims:
         self._steps: dict[tuple[int, int], list[tuple[int, float]]] = defaultdict(list)
 
     def note(self, event: object) -> None:
-        """Take an event of a state machine."""
+        """Note the time of a trim that no node has applied before, and ignore all other events."""
         if isinstance(event, PartitionTrimmed):
             steps = self.of(event.topic_id, event.partition)
             if not steps or event.start_offset > steps[-1][0]:
                 steps.append((event.start_offset, self._now()))
 
     def of(self, topic_id: int, partition: int) -> list[tuple[int, float]]:
+        """Return the new first offset and the time of each of a partition's trims."""
         return self._steps[topic_id, partition]
 
 
 def read_replicas(cluster: SimCluster, trims: Trims | None = None) -> Iterator[Replica]:
-    """Every partition of every node, record by record.
+    """Read every partition of every node, record by record, and add the times of its ``trims``.
 
     Raises:
         StorageError: a row is damaged.

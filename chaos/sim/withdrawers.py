@@ -67,6 +67,7 @@ class Withdrawer(Actor):
         await self._write(bus, number)
         if self.rng.random() < 0.5 and self._are_copied(earlier):
             # Routes are fast, so only a seek makes them copy the window while the withdrawal begins.
+            # The seek must go backwards, or the route would skip the earlier records.
             await bus.seek_route(_COPIES, start)
         await self.pause(0.0, self.rng.choice((0.0, 0.3)))
         cluster, note = self.front.cluster, WithdrawalAsked(covers, preview.records)
@@ -83,7 +84,7 @@ class Withdrawer(Actor):
                     note.readable[node.node_id] = [name for _, name in _records(reader) if name in covers]
 
     def _are_copied(self, names: list[str]) -> bool:
-        """Tell whether the first route has copied all stored records of these, so that a seek skips none."""
+        """Tell whether the first route has copied each named record that is stored."""
         cluster = self.front.cluster
         if (leader := cluster.leader()) is not None:
             with suppress(StorageError), cluster.read(leader) as reader:

@@ -491,7 +491,7 @@ def test_a_caller_keeps_its_key_unless_a_new_leader_finds_the_record_trimmed(sta
     ("trims", "broken"),
     [([(1, 4.0)], set()), ([(1, 7.0)], {"key-overlap"}), ([(0, 4.0), (1, 7.0)], {"key-overlap"})],
 )
-def test_a_trim_after_the_second_delivery_excuses_nothing(trims, broken, asked):
+def test_a_trim_excuses_only_the_deliveries_after_it(trims, broken, asked):
     stored = [replace(it, trims=trims) if isinstance(it, Replica) else it for it in log("ab", "kk", start=1)]
     claim = [joined("a1"), joined("a2", 3.5, held=[0])] if asked is None else []
     events = [
