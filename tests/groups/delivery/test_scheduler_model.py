@@ -630,6 +630,8 @@ class GroupModel(RuleBasedStateMachine):
                 self._end(place)
                 if self.ordering == Ordering.KEY:
                     self.ghosts[place] = holder
+        for _, places in self.lent.values():
+            places -= {place for place in places if place[0] == number}
         self.extended = {place: until for place, until in self.extended.items() if place[0] != number}
         for place in [place for place in self.ghosts if place[0] == number and not self._key(place)]:
             self._end_ghost(place)
@@ -716,9 +718,9 @@ class GroupModel(RuleBasedStateMachine):
         """Of a partition in order, the records that an undecided transaction keeps from being claimed."""
         if self.ordering != Ordering.PARTITION:
             return set()
-        here = {place: who for place, who in (self.hand | self.ghosts).items() if place[0] == number}
-        lent = [place for place, who in here.items() if who.lender is not None]
-        return {place for place in here if lent and place > min(lent)}
+        # A transaction counts until it is decided, even if retention has removed its records.
+        lent = [place for _, places in self.lent.values() for place in places if place[0] == number]
+        return {place for place in self.hand if place[0] == number and lent and place > min(lent)}
 
     # -- what always holds --------------------------------------------------
 
@@ -923,15 +925,16 @@ TestFairByKey.settings = TestFairInNoOrder.settings = _SETTINGS
 TestByKey.settings = TestByPartition.settings = TestInNoOrder.settings = _SETTINGS
 
 
+class First:
+    """Stands in for Hypothesis, and always draws the first choice."""
+
+    def draw(self, choices):
+        return choices.elements[0]
+
+
 @pytest.mark.parametrize("refused", [False, True])
 @pytest.mark.parametrize("voided_by", ["seek", "trim"])
 def test_a_failed_transaction_of_a_voided_record_agrees_with_the_model(voided_by, refused):
-    class First:
-        """Stands in for Hypothesis, and always draws the first choice."""
-
-        def draw(self, choices):
-            return choices.elements[0]
-
     model = ByKey()
     model.begin(logs=[[b"a"] * 4] * PARTITIONS)
     model.deliver(credits=0, data=First(), room=1 << 20)
@@ -943,3 +946,20 @@ def test_a_failed_transaction_of_a_voided_record_agrees_with_the_model(voided_by
     assert model.ghosts
     model.decide(data=First(), applied=False, refused=refused)
     model.every_offset_is_in_one_place()
+
+
+@pytest.mark.parametrize(("voided_by", "kept"), [("trim", set()), ("seek", {0, 1, 2, 3, 4})])
+def test_a_transaction_of_trimmed_records_still_holds_back_later_claims(voided_by, kept):
+    model = ByPartition()
+    model.begin(logs=[[b"a"] * 5] * PARTITIONS)
+    model.deliver(credits=10, data=First(), room=1 << 20)
+    model.consume(data=First(), length=1)
+    if voided_by == "seek":
+        model.seek(number=0, back=0, happens=True)
+        model.deliver(credits=10, data=First(), room=1 << 20)
+    else:
+        model.trim(number=0, ahead=3, happens=True)
+    assert {(0, 3), (0, 4)} <= model.hand.keys()
+    model.come_back(data=First(), keeps=True, happens=True)
+    assert {offset for number, offset in model.hand if number == 0} == kept
+    model.teardown()
