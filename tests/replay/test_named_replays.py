@@ -202,6 +202,24 @@ async def test_cancelling_lets_a_running_call_finish():
     assert ended == [None, None, None, "fix"]
 
 
+@pytest.mark.parametrize(("seconds", "finishes"), [(20, True), (40, False)])
+async def test_a_stopping_worker_gives_a_replayed_call_the_grace_period(seconds, finishes):
+    ended = []
+    async with TestBus() as bus:
+
+        @bus.subscriber("orders", group="billing", on_replay="run")
+        async def bill(record: Record) -> None:
+            await bus.clock.sleep(seconds if record.replay else 0)
+            ended.append(record.replay)
+
+        await publish(bus, [0])
+        await bus.start_replay("fix", "billing", start="earliest")
+        await bus.advance(1)
+        bus.stop(bus.members[0], grace=30)
+        await bus.advance(60)
+        assert (ended.count("fix"), (await bus.replay_info("fix")).handled) == (finishes, finishes)
+
+
 @pytest.mark.parametrize("concurrency", [1, 3])
 async def test_live_records_go_first_and_both_share_the_concurrency(concurrency):
     begun, running, peak = [], set(), []
