@@ -27,6 +27,8 @@ FOUND = {
     "a waiting batch loses its turn": "1 semantics=at_most_once rate_limit=15/m start_replay",
     "a partition moves too early": "30036 start=latest semantics=at_most_once concurrency=2 batch=4 "
     "max_wait=2 prefetch=least payload where workers=3 fails unknown_type delete_group",
+    "a seek ends a handover's wait": "10066 semantics=at_most_once payload on_replay=function "
+    "replay.rate=0.125 unknown_type start_replay resume_replay seek_group=append_time deploy",
     "a full worker yields half": "1 concurrency=2 prefetch=least fair_by=key ordering=none "
     "tenant_concurrency=2 start_replay",
     "a cancel keeps a slot": "10004 semantics=exactly_once prefetch_bytes=100 rejected cancel_replay",

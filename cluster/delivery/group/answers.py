@@ -232,7 +232,6 @@ class ProposalOutcomes:
     def _reshaped(self, generation: int, now: float) -> None:
         state = self.state
         op = state.rebalance.ended()
-        state.rebalance.changed(op)
         # The leader may have reloaded the group from storage before this answer arrived, and so may already
         # have this generation or a later one.
         state.generation = max(state.generation, generation)

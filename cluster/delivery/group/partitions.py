@@ -133,8 +133,8 @@ class GroupPartitions:
 
     def give(self, partition: GroupPartition, owner: str) -> None:
         """Set a partition's owner, and give the partition a new alias."""
+        partition.kept = partition.kept and owner == partition.owner
         partition.owner = owner
-        partition.kept = False
         self._number(partition)
         self.mark_busy(partition)
 

@@ -170,6 +170,7 @@ class GroupState:
         """Set a partition's owner and renew its alias; the old and the new owner get a new assignment."""
         before = partition.owner
         self.partitions.give(partition, owner)
+        self.rebalance.given(partition.key)
         for member in (before, owner):
             session = self.members.sessions.get(member)
             if session is not None:

@@ -175,10 +175,12 @@ class Rebalance:
         self.moving, self.leaving = frozenset(), frozenset()
         return it.op
 
-    def changed(self, op: log_pb2.ReshapeOp) -> None:
-        """Stop draining the partitions that an applied operation has moved."""
-        for owner in op.owners:
-            self.draining.pop((owner.topic_id, owner.partition), None)
+    def given(self, key: PartitionKey) -> None:
+        """Stop draining a partition that has a new alias, because the request for it has named the old one.
+
+        If the partition still has to move, as after a seek, the next ``review`` asks its owner again.
+        """
+        self.draining.pop(key, None)
 
     def reset(self) -> None:
         """Have the next ``review`` compute the targets again, after the rows were reloaded."""

@@ -354,6 +354,24 @@ def test_a_member_with_a_revoke_hook_confirms_the_hand_over_itself() -> None:
     assert world.owners()[moves[1]] == "b"
 
 
+def test_a_seek_does_not_end_the_wait_for_a_member_that_cleans_up() -> None:
+    world = World({"t": 2})
+    a = Client(world, "a", definition=definition(), lets_go=True)
+    world.run()
+    b = Client(world, "b")
+    world.run()
+    (moves,) = a.revoked()
+    world.publish(*moves, b"")
+    world.seek(*moves, 0)
+    world.settle_down()
+    assert world.owners()[moves[1]] == "a"
+    assert a.seen == b.seen == []
+    assert a.revoked() == [moves, moves], "the seek has voided the first request"
+    a.let_go(moves)
+    world.settle_down()
+    assert b.seen == [(*moves, 0)]
+
+
 @pytest.mark.parametrize("fate", ["applied", "lost", "dropped", NoLeaderError("gone")])
 def test_a_partition_is_not_assigned_to_a_member_while_it_moves_to_another(fate: str | NoLeaderError) -> None:
     """Otherwise the member would begin the partition, and never be asked to hand it over."""

@@ -56,7 +56,8 @@ class RebalancingGroup:
             self.flows[start.topic_id, start.partition] = Flow()
         for owner in op.owners:
             self.flows[owner.topic_id, owner.partition].owner = owner.member
-        self.rebalance.changed(op)
+        for owner in op.owners:
+            self.rebalance.given((owner.topic_id, owner.partition))
 
     def change(self) -> log_pb2.ReshapeOp:
         """Everything that may change now does."""
