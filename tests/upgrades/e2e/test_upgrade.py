@@ -20,6 +20,7 @@ import pytest
 import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
+from holdfast.chaos.security import all_secure
 from holdfast.cli.run import run as run_command
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
@@ -94,7 +95,7 @@ async def check_replicas(cluster: LocalCluster, published: dict[str, int]) -> No
     """Every broker has everything that was published, and what the groups made of it, and nothing twice."""
     floors = []
     for broker in cluster.brokers.values():
-        async with holdfast.connect(broker.client_address, discover=False) as bus:
+        async with holdfast.connect(broker.endpoint, discover=False) as bus:
             for name, count in published.items():
                 numbers = range(count)
                 kept = {
@@ -132,7 +133,7 @@ def test_a_released_process_runs_released_code(released_tree: Path) -> None:
         assert Path(imported).is_relative_to(released_tree), imported
 
 
-def of_the_first_release(directory: Path, released_tree: Path) -> LocalCluster:
+def cluster_of_release(directory: Path, released_tree: Path) -> LocalCluster:
     """Three brokers; those that are upgraded raise the feature level as soon as all have been."""
     cluster = LocalCluster(directory)
     for broker in cluster.brokers.values():
@@ -169,7 +170,7 @@ async def test_brokers_are_upgraded_one_by_one_and_back(
     """In any order, with a step back in between; one of them loses its disk on the way."""
     if level > FIRST:
         released_tree = released.source(released.OF_LEVEL[level])
-    cluster = of_the_first_release(tmp_path, released_tree)
+    cluster = cluster_of_release(tmp_path, released_tree)
     with cluster, clients(cluster, released_tree) as load:
         first, second, third = draw.sample(sorted(cluster.brokers), 3)
         back = draw.choice((first, second))
@@ -186,12 +187,31 @@ async def test_brokers_are_upgraded_one_by_one_and_back(
         await check_replicas(cluster, published)
 
 
+@pytest.mark.release
+@pytest.mark.timeout(180)
+async def test_a_secure_cluster_returns_to_release_0_9_after_a_whole_upgrade(
+    tmp_path: Path, draw: random.Random
+) -> None:
+    tree = released.source(released.NINTH_LEVEL)
+    with all_secure(tmp_path / "certificates"):
+        cluster = cluster_of_release(tmp_path, tree)
+        with cluster, clients(cluster, tree) as load:
+            for release in (None, tree):
+                for node_id in draw.sample(sorted(cluster.brokers), 3):
+                    await asyncio.to_thread(restart, cluster, node_id, release)
+                async with holdfast.connect(cluster.endpoints) as bus:
+                    await bus.upgrade_cluster()
+            published = await asyncio.to_thread(load.finish)
+            assert min(published.values()) > 10
+            await check_replicas(cluster, published)
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(180)
 def test_the_upgrade_command_fails_beside_an_old_broker_whichever_broker_leads(
     tmp_path: Path, capsys
 ) -> None:
-    with of_the_first_release(tmp_path, released.source(released.OF_LEVEL[LATEST - 1])) as cluster:
+    with cluster_of_release(tmp_path, released.source(released.OF_LEVEL[LATEST - 1])) as cluster:
         command = ["cluster", "upgrade", "-e", ",".join(cluster.endpoints)]
         leader = cluster.wait_leader()
         assert run_command(command) == 0
@@ -214,7 +234,7 @@ def test_the_upgrade_command_fails_beside_an_old_broker_whichever_broker_leads(
 async def test_an_old_broker_that_comes_back_too_late_does_no_harm(
     tmp_path: Path, released_tree: Path
 ) -> None:
-    cluster = of_the_first_release(tmp_path, released_tree)
+    cluster = cluster_of_release(tmp_path, released_tree)
     with cluster:
         async with holdfast.connect(cluster.endpoints) as bus:
             await bus.create_topic("t")
@@ -247,7 +267,7 @@ async def test_an_old_broker_that_comes_back_too_late_does_no_harm(
 async def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(
     tmp_path: Path, released_tree: Path
 ) -> None:
-    cluster = of_the_first_release(tmp_path, released_tree)
+    cluster = cluster_of_release(tmp_path, released_tree)
     with cluster:
         async with holdfast.connect(cluster.endpoints) as bus:
             await bus.create_topic("t", partitions=1)
