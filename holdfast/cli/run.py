@@ -116,6 +116,8 @@ def _usage(error: BaseException) -> int:
         if message:
             print(message, file=sys.stderr)
         return USAGE
+    # Typer begins with these words even if the error concerns no value, as with a missing --yes.
+    message = message.removeprefix("Invalid value: ")
     command = context.command_path if context is not None else "holdfast"
     if message[-1:] not in (".", "?"):
         message += "."

@@ -133,9 +133,9 @@ def test_consume_continues_at_the_position_of_a_seek(holdfast: Holdfast) -> None
     assert consumed() == ["a", "b", "c"]
     seek = ("group", "seek", "readers", "--topic", "work")
     refused = holdfast(*seek, "--to", "1", status=2).stderr
-    assert (
-        "this moves group readers to 1 in work, and there is no terminal for a confirmation; add --yes"
-        in refused
+    assert refused.startswith(
+        "holdfast: this moves group readers to 1 in work, and there is no terminal for a confirmation; "
+        "add --yes"
     )
     assert consumed() == []
     moved = _json(holdfast, *seek[1:], "--to", "1", "--yes")
