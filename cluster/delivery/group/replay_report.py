@@ -80,8 +80,8 @@ def _reasons(
     if found.state == pb.REPLAY_STATE_RUNNING and not found.members:
         if members.ids(reader, replay.group):
             reasons.append(
-                f"no worker of group {replay.group} has joined the replay: a handler gets replayed records "
-                'only with on_replay=, such as on_replay="run", and a call of Receive only with takes_replays'
+                f"no worker of group {replay.group} has joined the replay yet. If that lasts, check that a "
+                'handler has on_replay=, such as on_replay="run", or that a call of Receive has takes_replays'
             )
         else:
             reasons.append(

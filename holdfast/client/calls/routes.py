@@ -100,7 +100,7 @@ class RouteCalls(Calls):
         request.start.CopyFrom(with_basis(request.start, time_basis))
         await check_position_level(self._connected, request.start, timeout)
         await check_route_level(self._connected, request.definition, timeout)
-        with _needing_release(request.position):
+        with _needing_release(request.position, "set the route without a start and repair it from there"):
             answer = await self._connected.call(Routes.SetRoute, request, timeout)
         _log_warnings(name, answer.warnings)
         if answer.existed and not request.start.latest:
@@ -142,7 +142,7 @@ class RouteCalls(Calls):
             request_id=self._effects.producer_id(),
         )
         await check_position_level(self._connected, request.to, timeout)
-        with _needing_release(printed):
+        with _needing_release(printed, "seek to a cut or a time"):
             answer = await self._connected.call(Routes.SeekRoute, request, timeout)
         _log_warnings(name, answer.warnings)
         return _positioned(answer, printed)
@@ -350,7 +350,7 @@ def _to_place(given: PositionInput | GroupPosition, field: str, now_us: int) -> 
 
 
 @contextmanager
-def _needing_release(printed: str) -> Iterator[None]:
+def _needing_release(printed: str, alternative: str) -> Iterator[None]:
     """Explain the error with which a leader of an earlier release refuses a printable position."""
     try:
         yield
@@ -359,7 +359,7 @@ def _needing_release(printed: str) -> Iterator[None]:
             raise
         raise FailedPreconditionError(
             "a route takes a printed position only from brokers of release 1.0 on, so nothing was changed. "
-            "Upgrade the brokers, or set the route without a start and repair it from this position",
+            f"Upgrade the brokers, or {alternative}",
             metadata={"field": "position"},
         ) from None
 

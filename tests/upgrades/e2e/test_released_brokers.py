@@ -223,7 +223,7 @@ async def test_release_0_9_refuses_a_printed_position_for_a_route_and_the_advice
             await bus.publish("t", b"older")
             await bus.set_route("r", "t", to="copies")
             position = (await bus.changes("r"))[0].position
-            with pytest.raises(FailedPreconditionError, match=r"release 1\.0"):
+            with pytest.raises(FailedPreconditionError, match=r"release 1\.0.* seek to a cut"):
                 await bus.seek_route("r", position)
             await bus.delete_route("r")
             await bus.publish("t", b"unread")
