@@ -261,7 +261,7 @@ async def test_each_inbox_gives_way_and_skips_the_record_if_the_holder_commits(s
         assert (begun[1:], bus.dead_letters("dead")) == ([(b"a0", False)], [])
 
 
-async def test_a_redriven_copy_gives_way_to_the_holder_of_its_original(db):
+def test_a_redriven_copy_gives_way_to_the_holder_of_its_original(db):
     assert inbox.begin(db.frozen, Record("old", 0, 7, None, b"", 0, 99))
     headers = {
         names.REDRIVE_GROUP: "g",
