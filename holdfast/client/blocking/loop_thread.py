@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
+import weakref
 from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future, wait
 from contextlib import suppress
@@ -70,7 +71,7 @@ class LoopThread:
             if not self.running or asyncio._get_running_loop() is self._loop:
                 work.close()
                 raise ClosedError("the client's thread has stopped, or would wait for itself")
-            future = asyncio.run_coroutine_threadsafe(_outcome(work), self._loop)
+            future = asyncio.run_coroutine_threadsafe(outcome := _outcome(work), self._loop)
         try:
             if meanwhile is not None:
                 meanwhile(future)
@@ -83,7 +84,9 @@ class LoopThread:
                 raise
             raise ClosedError("the client was closed meanwhile") from None
         except BaseException:
-            future.cancel()
+            if future.cancel():
+                # The task may end before the work begins. Python would then warn that it was never awaited.
+                weakref.finalize(outcome, work.close).atexit = False
             raise
         if end is not None:
             raise end

@@ -1,6 +1,7 @@
-"""A blocking call lets the handlers of signals run."""
+"""A blocking call lets the handlers of signals run, and ends quietly at Ctrl-C."""
 
 import asyncio
+import gc
 import signal
 import threading
 
@@ -24,3 +25,20 @@ def test_a_signal_that_does_not_wake_the_main_thread_is_handled_during_a_call():
     finally:
         signal.signal(signal.SIGUSR1, before)
         thread.stop()
+
+
+def test_work_that_is_interrupted_before_it_begins_causes_no_warning(recwarn):
+    thread, interrupted = LoopThread(), threading.Event()
+
+    def interrupt(_):
+        raise KeyboardInterrupt
+
+    thread.call(interrupted.wait)
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            thread.run(asyncio.sleep(60), interrupt)
+    finally:
+        interrupted.set()
+        thread.stop()
+    gc.collect()
+    assert [str(each.message) for each in recwarn] == []
