@@ -90,7 +90,8 @@ def test_installed_wheel_works(wheel: Path, tmp_path: Path) -> None:
     where = run(python, "-c", _IMPORTS, cwd=tmp_path).split()
     assert where
     assert all(Path(path).is_relative_to(site) for path in where)
-    assert run(venv / "bin" / "holdfast", "--version", cwd=tmp_path).startswith("holdfast 0.")
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    assert run(venv / "bin" / "holdfast", "--version", cwd=tmp_path).split() == ["holdfast", version]
     assert "serve" in run(venv / "bin" / "holdfast", "--help", cwd=tmp_path)
 
 
