@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 import holdfast
 from holdfast.chaos.drills.routing import read_all
@@ -113,7 +114,11 @@ class Timers(Activity):
         last = (await self.bus.schedule("ticks")).last_at
         while (await self.bus.schedule("ticks")).last_at == last:
             await self.wait()
-        ticks = await read_all(self.bus, "ticks")
+        ticks: list[holdfast.Record] = []
+        while not ticks:
+            # This topic is always at its size limit, so retention can overtake a replay of its oldest ticks.
+            with suppress(holdfast.OffsetOutOfRangeError):
+                ticks = await read_all(self.bus, "ticks")
         if len({tick.timestamp_us - tick.offset * self._TICK_S * 1_000_000 for tick in ticks}) != 1:
             raise WrongResultError("the schedule has skipped or repeated a tick")
 

@@ -140,6 +140,19 @@ async def test_a_replay_fails_when_retention_or_a_deletion_overtakes_it(test, bu
             await anext(deleted)
 
 
+async def test_a_replay_of_one_topic_fails_too_when_retention_overtakes_it(test, bus):
+    await bus.create_topic("brief", partitions=1, retention="1m")
+    for number in range(3):
+        await bus.publish("brief", bytes([number]) * 100)
+    request = bus_pb2.ReplayRequest(topic="brief", max_message_bytes=100)
+    async with aclosing(test._node.services[ReplayService].replay(request, Context())) as answers:
+        await anext(answers)
+        await test.advance(120)
+        with pytest.raises(OffsetOutOfRangeError):
+            await anext(answers)
+    assert [record async for record in bus.replay("brief")] == []
+
+
 @pytest.mark.parametrize(
     ("topics", "options", "error", "text"),
     [

@@ -85,6 +85,19 @@ async def test_a_surplus_tick_is_found():
         assert "repeated a tick" in (await attempt())[0]
 
 
+async def test_ticks_are_read_again_if_retention_overtakes_their_replay(monkeypatch):
+    errors, replay = [holdfast.OffsetOutOfRangeError("overtaken")], holdfast.Client.replay
+
+    def overtaken(bus, topic, **options):
+        if topic == "ticks" and errors:
+            raise errors.pop()
+        return replay(bus, topic, **options)
+
+    monkeypatch.setattr(holdfast.Client, "replay", overtaken)
+    async with prepared(Timers) as (_, attempt):
+        assert (await attempt(), errors) == ([], [])
+
+
 async def test_a_visit_deletes_what_it_has_created():
     async with prepared(Visits) as (activity, attempt):
         assert await attempt() == []
