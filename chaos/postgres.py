@@ -16,7 +16,7 @@ import tempfile
 import time
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 from holdfast.chaos.keeper import Keeper
 from holdfast.chaos.ports import free_ports
@@ -62,11 +62,13 @@ class Postgres:
         self._replica: Postgres | None = None
         # Short: the path of a Unix socket has about a hundred characters.
         self._home = Path(tempfile.mkdtemp(prefix="hf-pg-", dir="/tmp"))
-        self._as: dict[str, Any] = {}
+        #: Goes before the server's commands, and runs them in its place as an unprivileged user.
+        self._prefix: list[str] = []
         if os.geteuid() == 0:
             owner = _unprivileged()
             os.chown(self._home, owner.pw_uid, owner.pw_gid)
-            self._as = {"user": owner.pw_uid, "group": owner.pw_gid, "extra_groups": []}
+            # With the argument `user`, subprocess would fork, and gRPC's fork handlers can abort the child.
+            self._prefix = ["setpriv", f"--reuid={owner.pw_uid}", f"--regid={owner.pw_gid}", "--clear-groups"]
 
     @property
     def dsn(self) -> str:
@@ -182,6 +184,7 @@ class Postgres:
         with (self._home / "log").open("ab") as log:
             self._process = subprocess.Popen(
                 [
+                    *self._prefix,
                     *(self._bin / "postgres", "-D", "data", "-k", str(self._home)),
                     *("-p", str(self._port), "-h", self._host),
                 ],
@@ -190,18 +193,16 @@ class Postgres:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
-                **self._as,
             )
         self._keeper.keep([self._process.pid])
 
     def _run(self, program: str, *arguments: str) -> None:
         done = subprocess.run(
-            [str(self._bin / program), *arguments],
+            [*self._prefix, str(self._bin / program), *arguments],
             cwd=self._home,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             check=False,
-            **self._as,
         )
         if done.returncode != 0:
             text = (done.stdout + done.stderr).decode(errors="replace")
