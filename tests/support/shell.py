@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.security import Security
 
@@ -40,12 +41,14 @@ def alone(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         yield command_line(cluster.endpoints[0], tmp_path)
 
 
-def command_line(endpoint: str, folder: Path) -> Holdfast:
+def command_line(endpoint: str, folder: Path, release: Path | None = None) -> Holdfast:
+    """Return a function that runs the commands in a release's tree, or else today's commands."""
+
     def run(*arguments: str, stdin: str | None = None, status: int = 0) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(
             [sys.executable, "-W", "error", "-m", "holdfast.cli", *arguments],
             cwd=folder,
-            env=environment(endpoint),
+            env=environment(endpoint) | (released.environment(release) if release else {}),
             input=stdin,
             stdin=subprocess.DEVNULL if stdin is None else None,
             capture_output=True,

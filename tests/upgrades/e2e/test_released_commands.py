@@ -2,8 +2,6 @@
 
 import json
 import shlex
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -13,7 +11,7 @@ import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cluster.levels import LATEST
-from tests.support.shell import environment
+from tests.support.shell import command_line
 from tests.support.upgrading import wait_level
 
 pytestmark = pytest.mark.not_with_secure("starts released brokers")
@@ -154,20 +152,10 @@ def run_script(cluster, folder, tree):
     for name, text in FILES.items():
         (folder / name).write_text(text)
     fail_three_jobs(cluster)
-    variables = environment(cluster.endpoints[0]) | (released.environment(tree) if tree else {})
+    run = command_line(cluster.endpoints[0], folder, tree)
     printed = []
     for status, command in STEPS:
-        done = subprocess.run(
-            [sys.executable, "-m", "holdfast.cli", *shlex.split(command), "--json"],
-            cwd=folder,
-            env=variables,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-        )
-        assert done.returncode == int(status), f"{command} of {tree or 'today'}: {done.stderr}"
+        done = run(*shlex.split(command), "--json", status=int(status))
         errors = [line for line in done.stderr.splitlines() if line.startswith("{")]
         lines = [*done.stdout.splitlines(), *errors]
         printed.append({field for line in lines for field in fields(json.loads(line))})
