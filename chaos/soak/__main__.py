@@ -18,6 +18,7 @@ from pathlib import Path
 
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 from holdfast.chaos.soak import plot
+from holdfast.chaos.soak.applications import MEANT_TO_FAIL
 from holdfast.chaos.soak.load import RECORD_BYTES
 from holdfast.chaos.soak.run import Soak, progress, say
 from holdfast.chaos.soak.watch import SAWTOOTH_RUN_S, Watch
@@ -113,7 +114,10 @@ def main() -> int:
     parser.add_argument("--reports", type=Path, default=REPORTS, help="where the plots go")
     arguments = parser.parse_args()
     records_per_s = max(1, round(arguments.mb_per_s * 1e6 / RECORD_BYTES))
-    # The handlers fail on purpose, and the client would log each failure.
+    # The handlers fail on purpose, and the client would log each failure and each dead letter.
+    errors = logging.StreamHandler()
+    errors.addFilter(lambda record: MEANT_TO_FAIL not in record.getMessage())
+    logging.getLogger("holdfast").addHandler(errors)
     logging.getLogger("holdfast").setLevel(logging.ERROR)
     try:
         with unwinding(), tempfile.TemporaryDirectory(prefix="holdfast-soak-") as scratch:

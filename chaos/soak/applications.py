@@ -9,6 +9,7 @@ import holdfast
 from holdfast.chaos.drills.routing import read_all
 from holdfast.chaos.soak.activity import Activity, WrongResultError, index_of, require_same, round_of
 
+MEANT_TO_FAIL = "this record is meant to fail"
 _RETRY = holdfast.Retry(initial=0.1, maximum=1.0)
 
 
@@ -34,7 +35,7 @@ class KeyedHandler(Activity):
     async def _handle(self, record: holdfast.Record) -> None:
         _fail_sometimes(record)
         if index_of(record.value) == self._REJECTED:
-            raise holdfast.RejectRecord("this record is meant to fail")
+            raise holdfast.RejectRecord(MEANT_TO_FAIL)
         # Delivery is at least once, so only the first success counts.
         if round_of(record.value) == self.rounds and record.value not in self._handled:
             self._handled.append(record.value)
