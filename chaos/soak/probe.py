@@ -17,6 +17,7 @@ import lmdb
 from holdfast.chaos import proc
 from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.processes import LocalCluster
+from holdfast.chaos.soak import allocator
 from holdfast.errors import InternalError
 from holdfast.storage.definitions import Kind
 from holdfast.storage.port import Table
@@ -27,7 +28,11 @@ _TIMEOUT_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class NodeSample:
-    """One broker at one moment. Sizes in bytes; ``rows`` by table name; ``counts`` of other things."""
+    """One broker at one moment. Sizes in bytes; ``rows`` by table name; ``counts`` of other things.
+
+    The audit trail keeps each change for 90 days, within a bound of its own, so the trail must grow. ``rows``
+    therefore leaves out the trail's rows, and ``used`` leaves out the table that has them.
+    """
 
     rss_anon: int
     disk: int
@@ -50,14 +55,14 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
     try:
         status = cluster.status(node_id, timeout=_TIMEOUT_S)
         rss, cpu = broker.rss_anon_bytes(), proc.cpu_seconds(broker.pid)
-        disk, free_pages, rows = _tables(broker)
+        disk, free_pages, definitions_bytes, rows = _tables(broker)
         counts = held_by(broker.pid) | {"metric series": _series(broker)}
     except (grpc.RpcError, OSError, HTTPException, lmdb.Error, InternalError):
         return None  # going down, coming up, or swapping in a snapshot: the next sample will do
     return NodeSample(
         rss,
         disk,
-        status.data_bytes,
+        status.data_bytes - definitions_bytes,
         free_pages,
         status.first_log_index,
         status.last_log_index,
@@ -78,6 +83,7 @@ def own_rss_anon() -> int:
     """This process's own memory: the load generator's, mostly the client library's."""
     # A closed client leaves reference cycles, and Python seldom collects old ones by itself.
     gc.collect()
+    allocator.trim()
     return proc.anonymous_bytes(os.getpid())
 
 
@@ -100,8 +106,8 @@ def _series(broker: BrokerProcess) -> int:
         return sum(line.startswith(b"holdfast_") for line in page.getresponse())
 
 
-def _tables(broker: BrokerProcess) -> tuple[int, int, dict[str, int]]:
-    """Allocated bytes of the data file, free pages in it, and rows by table."""
+def _tables(broker: BrokerProcess) -> tuple[int, int, int, dict[str, int]]:
+    """Return the data file's allocated bytes and free pages, the bytes of its definitions, and its rows."""
     path = environment_of(broker)
     disk = (path / "data.mdb").stat().st_blocks * 512
     rows: dict[str, int] = {}
@@ -115,12 +121,12 @@ def _tables(broker: BrokerProcess) -> tuple[int, int, dict[str, int]]:
                 stat = txn.stat(handle)
                 rows[table.value] = stat["entries"]
                 pages += _pages(stat)
-            # The trail keeps each change for 90 days, within a bound of its own, so its rows must pile up.
+            definitions = txn.stat(handles[Table.DEFINITIONS])
             rows[Table.DEFINITIONS.value] -= _count_changes(txn.cursor(handles[Table.DEFINITIONS]))
             extent = environment.info()["last_pgno"] + 1
     finally:
         environment.close()
-    return disk, max(0, extent - pages), rows
+    return disk, max(0, extent - pages), _pages(definitions) * definitions["psize"], rows
 
 
 def _count_changes(definitions: lmdb.Cursor) -> int:

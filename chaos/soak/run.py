@@ -12,7 +12,7 @@ from holdfast.chaos import proc
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.s3.servers import FileServer
-from holdfast.chaos.soak import applications, copies, probe
+from holdfast.chaos.soak import allocator, applications, copies, probe
 from holdfast.chaos.soak.activity import PATIENCE_S, Activity, connect
 from holdfast.chaos.soak.load import Load
 from holdfast.chaos.soak.returns import away_and_back
@@ -47,7 +47,7 @@ class Soak:
     """One run. Times are seconds since its start."""
 
     def __init__(self, directory: Path, minutes: float, records_per_s: int) -> None:
-        self.cluster = LocalCluster(directory, settings=SETTINGS)
+        self.cluster = LocalCluster(directory, settings=SETTINGS, module=allocator.__name__)
         self._directory = directory
         self.seconds = minutes * 60
         self.watch = Watch()
@@ -122,24 +122,28 @@ class Soak:
         say(f"PROBLEM {self.problems[-1]}")
 
     async def _sample(self, interval_s: float) -> None:
-        while not self._stop.is_set():
-            for node, broker in self.cluster.brokers.items():
-                if not broker.running and node not in self.watch.restarted:
-                    self._report(f"{node} has ended by itself:\n{broker.log_tail()}")
-                    self.watch.restarted.add(node)
-                    broker.start()
-                sample = await asyncio.to_thread(probe.sample, self.cluster, node)
-                if sample is not None:
-                    self.watch.note(self._now(), node, sample)
-            now = self._now()
-            self.watch.client.append((now, float(probe.own_rss_anon())))
-            counts = {f"client {name}": count for name, count in probe.held_by(os.getpid()).items()}
-            counts |= {f"{name} files": probe.files(self._directory / name) for name in ("archive", "backup")}
-            for name, count in counts.items():
-                self.watch.counts.setdefault(name, []).append((now, count))
-            self.watch.published.append((now, float(self.load.published)))
-            self._say_now(now)
-            await asyncio.sleep(interval_s)
+        with self.watch.noting_later() as note:
+            while not self._stop.is_set():
+                samples = {}
+                for node, broker in self.cluster.brokers.items():
+                    if not broker.running and node not in self.watch.restarted:
+                        self._report(f"{node} has ended by itself:\n{broker.log_tail()}")
+                        self.watch.restarted.add(node)
+                        broker.start()
+                    if sample := await asyncio.to_thread(probe.sample, self.cluster, node):
+                        samples[node] = sample
+                        note(self._now(), node, sample)
+                self._sample_own(now := self._now())
+                self._say_now(now, samples)
+                await asyncio.sleep(interval_s)
+
+    def _sample_own(self, now: float) -> None:
+        self.watch.client.append((now, float(probe.own_rss_anon())))
+        counts = {f"client {name}": count for name, count in probe.held_by(os.getpid()).items()}
+        counts |= {f"{name} files": probe.files(self._directory / name) for name in ("archive", "backup")}
+        for name, count in counts.items():
+            self.watch.counts.setdefault(name, []).append((now, count))
+        self.watch.published.append((now, float(self.load.published)))
 
     async def _returns(self, bus: Client, interval_s: float, away_s: float) -> None:
         """Kill always the same broker, so that the memory of the others tells of the whole run.
@@ -191,13 +195,13 @@ class Soak:
     def _now(self) -> float:
         return time.monotonic() - self._began
 
-    def _say_now(self, now: float) -> None:
+    def _say_now(self, now: float, samples: dict[str, probe.NodeSample]) -> None:
         if len(self.watch.client) % 12:
             return
-        parts = []
-        for node, samples in self.watch.nodes.items():
-            last = samples[-1][1]
-            parts.append(f"{node} rss {last.rss_anon / 1e6:.0f} disk {last.disk / 1e6:.0f} MB")
+        parts = [
+            f"{node} rss {each.rss_anon / 1e6:.0f} disk {each.disk / 1e6:.0f} MB"
+            for node, each in samples.items()
+        ]
         own = self.watch.client[-1][1] / 1e6
         say(
             f"{now:.0f} s: published {self.load.published:,}; {'; '.join(parts)}; load generator {own:.0f} MB"

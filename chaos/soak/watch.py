@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -55,6 +58,20 @@ class Watch:
 
     def note(self, at: float, node: str, sample: NodeSample) -> None:
         self.nodes.setdefault(node, []).append((at, sample))
+
+    @contextmanager
+    def noting_later(self) -> Iterator[Callable[[float, str, NodeSample], object]]:
+        """Yield a function like ``note``, whose samples wait in a file until the block ends.
+
+        In memory, the samples would count as a leak of the clients.
+        """
+        with tempfile.TemporaryFile() as spool:
+            try:
+                yield lambda at, node, sample: spool.write(msgspec.json.encode((at, node, sample)) + b"\n")
+            finally:
+                spool.seek(0)
+                for line in spool:
+                    self.note(*msgspec.json.decode(line, type=tuple[float, str, NodeSample]))
 
     @property
     def steady(self) -> list[str]:

@@ -7,13 +7,14 @@ import sys
 import pytest
 
 _PROGRAM = """
+import os
 from concurrent.futures import ThreadPoolExecutor
-from holdfast.chaos.soak.probe import own_rss_anon
+from holdfast.chaos.proc import anonymous_bytes
 from holdfast.rpc.process.malloc import keep_freed_memory
 assert keep_freed_memory()
 for thread in [ThreadPoolExecutor(1) for _ in range(6)]:
     thread.submit(lambda: len(b"x" * (8 << 20))).result()
-    print(own_rss_anon() // 1024)
+    print(anonymous_bytes(os.getpid()) // 1024)
 """
 
 

@@ -1,6 +1,7 @@
 """What is judged of a run, and the page it makes."""
 
 import json
+import tracemalloc
 import weakref
 from dataclasses import replace
 from pathlib import Path
@@ -84,6 +85,21 @@ def test_samples_are_saved(tmp_path: Path) -> None:
     lines = (tmp_path / "soak.jsonl").read_text().splitlines()
     assert len(lines) == 4 * 360
     assert json.loads(lines[0])["sample"]["rows"]["journal"] == 1000
+
+
+def test_the_samples_of_the_brokers_take_no_memory_during_the_run() -> None:
+    wanted, seen = watch(), Watch()
+    tracemalloc.start()
+    try:
+        with seen.noting_later() as note:
+            for node, samples in wanted.nodes.items():
+                for at, sample in samples:
+                    note(at, node, replace(sample, rows=dict(sample.rows)))
+            held, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert held < 300_000
+    assert seen.nodes == wanted.nodes
 
 
 def test_garbage_does_not_count_as_memory_of_the_clients(monkeypatch) -> None:
