@@ -12,46 +12,57 @@ from grpc._cython import cygrpc
 import holdfast
 from tests.support.brokers import single
 
+DEFINITION = holdfast.GroupDefinition(topics="t", start="earliest", ordering="none")
 
-@pytest.fixture
-async def leaked(monkeypatch):
-    """Return a queue of the operations that the broker and the client in this test's loop leak."""
-    found, execute_batch, own_loop = asyncio.Queue(), cygrpc.execute_batch, asyncio.get_running_loop()
 
-    async def watched(call, operations, loop):
+class Operations:
+    """Watches the operations of the broker and of the client in the running loop."""
+
+    def __init__(self):
+        self.sides = set()
+        self.leaked = asyncio.Queue()
+        self._loop = asyncio.get_running_loop()
+        self._execute_batch = cygrpc.execute_batch
+
+    async def execute_batch(self, call, operations, loop):
+        self.sides.add("broker" if isinstance(call, cygrpc.RPCState) else "client")
         try:
-            await execute_batch(call, operations, loop)
+            await self._execute_batch(call, operations, loop)
         except BaseException:
-            if loop is own_loop:
-                found.put_nowait(operations)
+            if loop is self._loop:
+                self.leaked.put_nowait(operations)
             raise
 
-    monkeypatch.setattr(cygrpc, "execute_batch", watched)
-    return found
 
-
-async def use_each_kind_of_call(bus):
+async def use_each_kind_of_call(bus, delivered):
     await bus.publish("t", b"published")
     async with bus.transaction() as transaction:
         transaction.publish("t", b"committed")
     assert [record async for record in bus.replay("t", start="earliest")]
-    definition = holdfast.GroupDefinition(topics="t", start="earliest", ordering="none")
-    received = await bus.receive("g", max_records=2, wait=30, definition=definition)
+    received = await bus.receive("callers", max_records=2, wait=30, definition=DEFINITION)
     assert await bus.settle(acks=[record.token for record in received]) == {}
+    for _ in range(2):
+        (await anext(delivered)).ack()
     with pytest.raises(holdfast.UnknownTopicError):
         await bus.topic("absent")
 
 
-async def test_a_connected_client_leaks_only_if_it_abandons_a_call(tmp_path, leaked):
-    async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
-        await use_each_kind_of_call(bus)
-        while_connecting = leaked.qsize()
+async def test_a_connected_client_leaks_only_if_it_abandons_a_call(tmp_path, monkeypatch):
+    operations = Operations()
+    monkeypatch.setattr(cygrpc, "execute_batch", operations.execute_batch)
+    async with (
+        single(tmp_path) as (broker, _),
+        holdfast.connect(broker.client_address) as bus,
+        bus.join("members", DEFINITION) as member,
+    ):
+        delivered = aiter(member)
+        await use_each_kind_of_call(bus, delivered)
+        operations.leaked = asyncio.Queue()  # A client that connects may cancel its calls for the status.
         for _ in range(20):
-            await use_each_kind_of_call(bus)
-        assert leaked.qsize() == while_connecting
-        for _ in range(while_connecting):
-            leaked.get_nowait()
+            await use_each_kind_of_call(bus, delivered)
+        assert operations.sides == {"broker", "client"}
+        assert operations.leaked.empty()
 
         async with aclosing(bus.replay("t", start="earliest", follow=True)) as records:
             await anext(records)
-        assert await asyncio.wait_for(leaked.get(), 30)
+        assert await asyncio.wait_for(operations.leaked.get(), 30)
