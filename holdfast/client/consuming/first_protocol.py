@@ -6,6 +6,7 @@ stream ends it forgets the acks beyond a gap, so the client remembers them.
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from typing import cast
 
@@ -41,6 +42,10 @@ class _Call:
         self._memory = memory
         self._call = call
         self._responses: deque[bus_pb2.SubscribeResponse] = deque()
+        #: The read of the broker's next message. It goes on while ``read`` returns a confirmation.
+        self._reading: asyncio.Future[object] | None = None
+        #: This event wakes ``read``: the broker's message has arrived, or a Settle was confirmed.
+        self._news = asyncio.Event()
         self._fresh = True
         self._aliases: dict[PartitionId, int] = {}
         self._partition_ids: dict[int, PartitionId] = {}
@@ -105,6 +110,8 @@ class _Call:
 
     def cancel(self) -> bool:
         """Cancel the call."""
+        if self._reading is not None:
+            self._reading.cancel()
         return self._call.cancel()
 
     # -- from the broker ------------------------------------------------------------
@@ -112,7 +119,14 @@ class _Call:
     async def read(self) -> object:
         """Return the broker's next message, translated to protocol 2, or the end-of-stream marker."""
         while not self._responses:
-            response = await self._call.read()
+            if self._reading is None:
+                self._reading = asyncio.ensure_future(self._call.read())
+                self._reading.add_done_callback(lambda _: self._news.set())
+            if not self._reading.done():
+                self._news.clear()
+                await self._news.wait()
+                continue
+            response, self._reading = self._reading.result(), None
             if not isinstance(response, bus_pb2.SubscribeResponse):
                 return response  # The stream has ended.
             kind = response.WhichOneof("kind")
@@ -199,3 +213,4 @@ class _Call:
             ):
                 del self._waiting[number]
                 self._responses.append(bus_pb2.SubscribeResponse(settled=bus_pb2.Settled(number=number)))
+                self._news.set()
