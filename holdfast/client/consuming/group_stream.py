@@ -298,8 +298,10 @@ class GroupStream(Link):
             raise UnavailableError(f"broker {endpoint.address} ended the subscription") from None
         finally:
             self.connection.subscribed_at = None  # Later joins must search again: the leader may be gone.
-            await cancel(tasks)
-            call.cancel()
+            try:
+                await cancel(tasks)
+            finally:
+                call.cancel()
 
     async def _watch(self) -> None:
         unchecked = 0

@@ -1,11 +1,15 @@
-"""With a leader of release 0.1, a member learns that its acks are durable without a further message."""
+"""With a leader of release 0.1, a member confirms its own acks, and leaves no read behind."""
 
 import asyncio
 
 import pytest
 
+import holdfast
+from holdfast.client.consuming import group_stream
 from holdfast.client.consuming.first_protocol import FirstProtocol
+from holdfast.common.tasks import cancel
 from holdfast.v1 import bus_pb2
+from tests.support.fake_bus import FakeCluster
 
 
 class OldCall:
@@ -69,3 +73,25 @@ async def test_the_last_ack_is_confirmed(offset, answers):
     # The member's read has returned, but the read of the call is still waiting.
     call.cancel()
     await asyncio.wait_for(old.read_cancelled.wait(), 5)
+
+
+async def test_a_member_that_is_stopped_while_its_stream_ends_cancels_the_call(monkeypatch):
+    calls, over = [], FirstProtocol.over
+
+    def noted(memory, call):
+        calls.append(call)
+        return over(memory, call)
+
+    async def interrupted(tasks):
+        await cancel(tasks)
+        raise asyncio.CancelledError
+
+    monkeypatch.setattr(FirstProtocol, "over", noted)
+    monkeypatch.setattr(group_stream, "cancel", interrupted)
+    async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
+        await bus.create_topic("t", partitions=1)
+        await bus.publish("t", b"held")
+        subscription = bus.subscribe("t", group="g")
+        await subscription.take(1)
+        await subscription.abandon()
+        assert [call.cancelled() for call in calls] == [True]
