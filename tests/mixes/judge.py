@@ -232,8 +232,26 @@ def _tenant_slots(history, ending):
         # The halves of a failed batch run one after the other, so only a record's first call counts.
         if it.is_replayed and (delivery := [each for each in sent[it.item] if each.at <= it.began][-1:]):
             waited = it.began - delivery[0].at
-            history.require(waited < _MOMENT, f"replay's slot: {it.item} held a slot idly for {waited:.0f} s")
+            history.require(
+                waited < _MOMENT or _was_overtaken_once(history, it, delivery[0].at),
+                f"replay's slot: {it.item} held a slot idly for {waited:.0f} s",
+            )
             sent[it.item] = [each for each in sent[it.item] if each.at > it.began]
+
+
+def _was_overtaken_once(history, replayed, sent_at):
+    """Tell whether live records took the slots just as a replayed record was sent, and none did so later.
+
+    The two streams of a worker have no common order, so either of two simultaneous records can come first.
+    """
+    delays = [
+        it.began - sent_at
+        for it in history.handlings
+        if it.worker == replayed.worker
+        and not it.is_replayed
+        and sent_at - _MOMENT < it.began < replayed.began - _MOMENT
+    ]
+    return bool(delays) and max(delays) < _MOMENT
 
 
 def _crashes(history, ending):
