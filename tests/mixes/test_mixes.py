@@ -36,6 +36,10 @@ FOUND = {
     "classify ack_timeout=5 max_unacked=8 where rate_limit=15/m on_replay=run replay.start=time replay.where "
     "replay.time_basis=append keyless fails fails_in_replay parked fatal_error filter_error start_replay "
     "cancel_replay delete_group retry_record dead_letter_record",
+    "two workers yield half": "5046574610082 topics semantics=exactly_once ordering=key "
+    "prefetch=120 payload on_unknown_type=reject retry=endless dead_letter create_dead_letter=False "
+    "breaker where fair_by=tenant tenant_concurrency=2 on_replay=run workers=2 replay.start=time flaky "
+    "rejected filter_error start_replay cancel_replay seek_group=latest discard_dead_letters kill_worker",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "

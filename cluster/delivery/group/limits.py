@@ -123,10 +123,11 @@ class GroupLimits:
         """Count the records that a member's fetch has found, which ends the turns of the tenants."""
         if self._is_off:
             return
-        if self._shared.tenants.is_on and len(self._shared.groups) > 1:
-            # A fetch that ran out of credits has not asked for more, but its records still compete.
-            self._queue_for_limits()
         self._shared.tenants.end_turns(self._tenants.claimant)
+        if self._shared.tenants.is_on and len(self._shared.groups) > 1:
+            # A fetch that ran out of credits has not asked for more, but its records still compete. The turns
+            # end first, because a group that still has a turn does not queue.
+            self._queue_for_limits()
         if fetched is not None and fetched.records:
             for limiter in self._rates:
                 limiter.spend(
