@@ -9,12 +9,14 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from holdfast import ReplayInfo
+from holdfast.cluster.delivery.settings import DeliverySettings
 
 from .history import UNFIT, Item
 from .table import BACKOFF, QUICK, TIMEOUT
 
 #: A test bus may run a step this many seconds early or late.
 _MOMENT = 0.02
+_HANDOVER = DeliverySettings().handover
 _REPEATING = ("seek_group", "delete_group")
 _KILLS = ("crash", "kill_worker")
 
@@ -85,13 +87,26 @@ def _outcomes(history, ending):
             )
 
 
+def _within_handovers(history, handlings):
+    """Leave out a queue's at-most-once calls that ended too late for a handover to wait for them."""
+    if not history.mix.has("semantics=at_most_once") or len({it.worker for it in handlings}) == 1:
+        return handlings
+    sent = _by(lambda it: (it.item, it.is_replayed), history.deliveries)
+    return [
+        it
+        for it in handlings
+        if any(it.ended - _HANDOVER <= each.at <= it.began for each in sent[it.item, it.is_replayed])
+    ]
+
+
 def _order(history, ending):
     """Check that the records of a queue are handled one at a time and in order (promises 11 and 31)."""
     if _takes_records_back(history):
         return
     seeks = history.times_of("seek_group", "cancel_replay")
     in_order = (it for it in history.handlings if not it.item.is_moved)
-    for handlings in _by(lambda it: (it.is_replayed, history.queue_of(it.item)), in_order).values():
+    for queue in _by(lambda it: (it.is_replayed, history.queue_of(it.item)), in_order).values():
+        handlings = _within_handovers(history, queue)
         for first, second in pairwise(handlings):
             is_apart = first.call == second.call or first.ended <= second.began
             is_cut_off = any(first.began <= at <= first.ended for at in seeks)
@@ -101,7 +116,7 @@ def _order(history, ending):
         offsets = [it.item.offset for it in handlings if it.outcome == "ok" and not it.item.is_given_up]
         firsts = list(dict.fromkeys(offsets))
         if not history.times_of(*_REPEATING):
-            history.require(firsts == sorted(firsts), f"order: {handlings[0].item} is followed by {firsts}")
+            history.require(firsts == sorted(firsts), f"order: {queue[0].item} is followed by {firsts}")
             history.require(offsets[-1:] == firsts[-1:], f"order: the calls end on an old record: {offsets}")
 
 

@@ -40,6 +40,11 @@ FOUND = {
     "prefetch=120 payload on_unknown_type=reject retry=endless dead_letter create_dead_letter=False "
     "breaker where fair_by=tenant tenant_concurrency=2 on_replay=run workers=2 replay.start=time flaky "
     "rejected filter_error start_replay cancel_replay seek_group=latest discard_dead_letters kill_worker",
+    "a prefetch outlasts a handover": "5046574610086 patterns exclude start=cut "
+    "semantics=at_most_once ordering=partition concurrency=4 prefetch=120 payload on_unknown_type=skip "
+    "timeout around prune prune_every=30 max_unacked=8 where on_replay=function workers=3 "
+    "replay.start=time replay.where fails_in_replay hangs filter_error start_replay cancel_replay "
+    "delete_group",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "
