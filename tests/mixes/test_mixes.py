@@ -45,6 +45,11 @@ FOUND = {
     "timeout around prune prune_every=30 max_unacked=8 where on_replay=function workers=3 "
     "replay.start=time replay.where fails_in_replay hangs filter_error start_replay cancel_replay "
     "delete_group",
+    "a turn goes back and forth": "7110010019 ordering=none concurrency=2 payload "
+    "on_unknown_type=skip timeout classify ack_timeout=5 max_unacked=8 max_retrying=2 fair_by=tenant "
+    "tenant_concurrency=1 on_replay=run workers=3 replay.start=time replay.rate=0.125 "
+    "replay.time_basis=append fails_in_replay kills rejected parked start_replay resume_replay "
+    "discard_record kill_worker",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "

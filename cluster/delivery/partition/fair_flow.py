@@ -173,8 +173,8 @@ class FairFlow(KeyedFlow):
         find, holder, lease, looks = fetch.columns, fetch.holder, fetch.lease, fetch.looks_left
         picked: list[Pick] = []
         used = looked = 0
-        self.tenants.look_at_retries()
         self._failed = None
+        self.tenants.look_at_retries(self._waits_for_retries)
         try:
             self._sort(find)
             while len(picked) < most and used < room and looked < looks:
@@ -357,6 +357,11 @@ class FairFlow(KeyedFlow):
             while self.key_queues.ready:
                 ready = self.key_queues.ready.popleft()
                 self.tenants.add_queue(tenant.number, ready)
+
+    def _waits_for_retries(self, tenant: Tenant) -> bool:
+        """Tell whether a tenant's failed records still hold back records that were never delivered."""
+        tenant.fresh.drop_below(self.window.floor)
+        return bool(tenant.fresh) and self._fails_too_often(tenant.number)
 
     def _fails_too_often(self, tenant: int) -> bool:
         """Tell whether a tenant has at least as many failed records as ``max_retrying`` has room left.

@@ -7,6 +7,7 @@ Tenants take turns, a record each (round robin). A tenant that is at its limit i
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.offset_queue import OffsetQueue
@@ -58,7 +59,7 @@ class TenantQueues:
         self.turns: deque[Tenant] = deque()
         self._limits = limits
         #: These tenants get no new records until some of their failed records are settled.
-        self.failing: list[Tenant] = []
+        self.failing: dict[Tenant, None] = {}
         #: This maps the id of a busy key queue to the tenant whose next record waits for that key.
         self._behind: dict[int, Tenant] = {}
 
@@ -117,12 +118,16 @@ class TenantQueues:
         """Take the current tenant out of the rotation because too many of its records have failed."""
         it = self.turns[0]
         self._leave(it)
-        self.failing.append(it)
+        self.failing[it] = None
 
-    def look_at_retries(self) -> None:
-        """Put tenants that waited for retries back into the rotation: some records may be settled by now."""
-        failing, self.failing = self.failing, []
-        for it in failing:
+    def look_at_retries(self, must_wait: Callable[[Tenant], bool]) -> None:
+        """Put the tenants back into the rotation that no longer have to wait for retries.
+
+        The others stay out, or they would queue for their limits without a record to send. A group and its
+        named replay could then pass such a tenant's turn back and forth for ever.
+        """
+        for it in [it for it in self.failing if not must_wait(it)]:
+            del self.failing[it]
             self._queue(it)
 
     def opened(self, queue_id: int) -> None:
