@@ -214,12 +214,15 @@ class SettleHandler(NamedTuple):
             needed = "records of an exactly-once group are settled by a transaction that consumes them"
             return _all(ack.slot, ack.lease, ranges, TransactionRequiredError(needed))
         flow, holder = partition.flow, self.session.holder
+        held = holder.in_flight
         if ack.cumulative:
             outcome = flow.settle_below(holder, ack.base)
         else:
             outcome = flow.settle(holder, ack.lease, ranges)
-        if outcome.settled:
+        if holder.in_flight < held:
+            # A call has ended even if its ack settles nothing, as after a seek.
             holder.note_outcome(ack.lease, self.now)
+        if outcome.settled:
             acked = sum(end - first for first, end in outcome.settled)
             self.tally.acked += acked
             floor = flow.window.floor
@@ -260,8 +263,10 @@ class SettleHandler(NamedTuple):
         self.progress.lease_ended(partition)  # Even a refused nack may have voided later leases.
         if nacked.refused is not None:
             return [_refusal(nack.slot, nack.lease, nacked.refused)]
+        released = kind == bus_pb2.NACK_KIND_RELEASE
+        if nacked.charge is not None or not released:
+            holder.note_outcome(nack.lease, self.now)
         if nacked.charge is not None:
-            released = kind == bus_pb2.NACK_KIND_RELEASE
             # Store a traceback only from this feature level on, because an older broker could not erase the
             # traceback from its log.
             keeps_traceback = nack.error and self.level() >= TRACEBACKS.level
@@ -276,7 +281,6 @@ class SettleHandler(NamedTuple):
                 traceback=cut(nack.traceback, MAX_TRACEBACK_BYTES) if keeps_traceback else "",
                 is_planned=nack.is_planned or bool(_RETRY_LATER.search(nack.traceback)),
             )
-            holder.note_outcome(nack.lease, self.now)
             if kind == bus_pb2.NACK_KIND_RETRY and not charge.is_postponed:
                 self.tally.failed.append((*partition.key, nack.offset))
             self.tally.charged += 1
