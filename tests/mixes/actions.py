@@ -141,6 +141,8 @@ class Operator:
                 worker.stop()
                 stopped.append(worker)
             await self._bus.advance(RESTART / 2)
+            # A worker that has crashed meanwhile will be started again, and must be stopped too.
+            waits_until = max([waits_until, *(at + RESTART for at in self._history.times_of("crash"))])
         if self.has_replay:
             await self.cancel_replay()
         self._note("delete_group")

@@ -51,9 +51,12 @@ def _by(key, things):
 def _takes_records_back(history):
     """Tell whether the leader may have taken records from a worker that was still handling them."""
     has = history.mix.has
-    # The leader sees no outcome while a worker retries a slow batch in halves.
-    has_long_calls = (has("hangs") and not has("timeout")) or (has("batch") and has("hangs", "fails_slowly"))
-    return has("max_lease") and has_long_calls
+    return has("max_lease") and ((has("hangs") and not has("timeout")) or _has_slow_halves(history))
+
+
+def _has_slow_halves(history):
+    """Tell whether a worker may retry a slow batch in halves, during which the leader sees no outcome."""
+    return history.mix.has("batch") and history.mix.has("hangs", "fails_slowly")
 
 
 def _outcomes(history, ending):
@@ -228,11 +231,12 @@ def _tenant_slots(history, ending):
     if not history.mix.has(name):
         return
     upsets, has_bound = history.times_of(*_KILLS, "change_leader", "seek_group", "cancel_replay"), False
+    upset_for = math.inf if _has_slow_halves(history) else 3 * TIMEOUT
     for handlings in _by(lambda it: history.tenant_of(it.item), history.handlings).values():
         for it in handlings:
             since, limit = _limit_at(history, name, it.began)
             running = sum(other.began <= it.began < other.ended for other in handlings)
-            is_upset = any(0 <= it.began - at <= 3 * TIMEOUT for at in upsets) or _takes_records_back(history)
+            is_upset = any(0 <= it.began - at <= upset_for for at in upsets) or _takes_records_back(history)
             is_lowered = 0 < since > it.began - 4 * QUICK - history.mix.get("max_wait", 0)
             history.require(
                 running <= limit or is_upset or is_lowered, f"{name}: {running} ran with {it.item}"
@@ -255,18 +259,18 @@ def _tenant_slots(history, ending):
 
 
 def _was_overtaken_once(history, replayed, sent_at):
-    """Tell whether live records took the slots just as a replayed record was sent, and none did so later.
+    """Tell whether another call took the slot just as a replayed record was sent, and no live one did later.
 
-    The two streams of a worker have no common order, so either of two simultaneous records can come first.
+    The two streams of a worker have no common order, so a live record can come first. A retry in the same
+    delivery can also come first, because it runs alone.
     """
-    delays = [
-        it.began - sent_at
+    earlier = [
+        it
         for it in history.handlings
-        if it.worker == replayed.worker
-        and not it.is_replayed
-        and sent_at - _MOMENT < it.began < replayed.began - _MOMENT
+        if it.worker == replayed.worker and sent_at - _MOMENT < it.began < replayed.began - _MOMENT
     ]
-    return bool(delays) and max(delays) < _MOMENT
+    at_once = [it for it in earlier if it.began < sent_at + _MOMENT]
+    return bool(at_once) and all(it.is_replayed or it in at_once for it in earlier)
 
 
 def _crashes(history, ending):

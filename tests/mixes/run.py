@@ -269,13 +269,15 @@ class _Scenes:
     async def _wait_for_first_attempts(self):
         history = self._history
         for _ in range(20):
-            sent = len(history.deliveries)
+            sent, called = len(history.deliveries), len(history.handlings)
             await self._bus.advance(2 * TIMEOUT)
             is_searching = 0 < len(history.times_of("crash")) < most_crashes(self._mix, 3)
             is_killing = any(it.item.kind == "kills" for it in history.deliveries[sent:])
             is_new = any(
                 not it.attempts and it.item.kind in STUCK | UNFIT for it in history.deliveries[sent:]
             )
+            # A worker can retry a failed batch in halves for a long time, without any delivery.
+            is_new |= any(it.attempt == 1 and it.item.kind in STUCK for it in history.handlings[called:])
             if not (is_new or self._has_backlog_moved(sent) or (is_searching and is_killing)):
                 return
 

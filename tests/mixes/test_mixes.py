@@ -50,6 +50,19 @@ FOUND = {
     "tenant_concurrency=1 on_replay=run workers=3 replay.start=time replay.rate=0.125 "
     "replay.time_basis=append fails_in_replay kills rejected parked start_replay resume_replay "
     "discard_record kill_worker",
+    "a seek costs attempts": "7110050049 patterns ordering=key prefetch=120 dead_letter "
+    "max_lease=30 fair_by=key fails_slowly parked seek_group=back dead_letter_record",
+    "a retry splits a delivery": "7110020060 ordering=none batch=4 fair_by=tenant "
+    "tenant_concurrency=2 on_replay=run fails_in_replay start_replay",
+    "halves outlast a seek": "7110100062 ordering=none batch=30 prefetch=least fair_by=key "
+    "tenant_concurrency=2 on_replay=run workers=2 replay.rate=0.125 fails_slowly parked postponed "
+    "start_replay seek_group=append_time",
+    "halves delay a probe": "7110130023 topics ordering=key batch=30 max_unacked=8 fair_by=key "
+    "fails_slowly parked",
+    "a crash during a stop": "7110160072 patterns exclude ordering=partition batch=30 payload "
+    "on_unknown_type=skip retry=endless dead_letter timeout on_assigned max_unacked=8 where workers=2 "
+    "keyless flaky kills rejected parked undecodable filter_error seek_group=back delete_group "
+    "discard_record redrive_dead_letters",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "
