@@ -63,6 +63,10 @@ FOUND = {
     "on_unknown_type=skip retry=endless dead_letter timeout on_assigned max_unacked=8 where workers=2 "
     "keyless flaky kills rejected parked undecodable filter_error seek_group=back delete_group "
     "discard_record redrive_dead_letters",
+    "a hang takes each turn": "7110080071 ordering=none batch=30 retry=endless max_lease=30 "
+    "fair_by=key hangs",
+    "a retry follows a hang": "7110110079 ordering=none max_lease=30 fair_by=key tenant_rate=10/m "
+    "rate_limit=15/m on_replay=function fails hangs parked postponed start_replay retry_record",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "

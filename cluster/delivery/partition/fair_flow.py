@@ -245,7 +245,8 @@ class FairFlow(KeyedFlow):
             row = self.retrying.get(due)
             assert row is not None, "what is due has a row"
             number = tenant_of_queue(row.queue_id) or row.tenant
-            self.due.add_again(number or find(due).tenants(self.fair_by).tenant_at(due), due)
+            add = self.due.add_first if row.was_given_back else self.due.add_again
+            add(number or find(due).tenants(self.fair_by).tenant_at(due), due)
             self.retrying.take_due()
         for _ in range(len(self.due.turns)):
             if (tenant := self.due.next()) is None:
@@ -428,6 +429,16 @@ class FairFlow(KeyedFlow):
         if offset >= self.cursor:
             self._ahead = None
         super().result(offset, attempts, state, due_us, queue_id, width)
+
+    def _again(self, ended: list[Lease]) -> None:
+        """Let the retries that a member has not begun keep their turn, as they do without tenants.
+
+        Otherwise a retry whose turn always follows a hanging call would be given back for ever.
+        """
+        for it in ended:
+            if (row := self.retrying.get(it.first)) is not None:
+                row.was_given_back = True
+        super()._again(ended)
 
     def _give_again(self, ended: Lease) -> None:
         """Queue a released record without a key for its tenant, which the lease names: nothing is read."""

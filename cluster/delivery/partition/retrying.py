@@ -32,6 +32,8 @@ class Retry(msgspec.Struct):
     tenant: int = 0
     #: A member that holds this suspect may hold at most this many suspects in total. See ``group/blame.py``.
     width: int = 0
+    #: A member has given the record back since its last failure, in groups with tenants.
+    was_given_back: bool = False
 
     @property
     def parked(self) -> bool:
@@ -119,7 +121,7 @@ class Retrying:
             row.attempts, row.state, row.due_us, row.width = attempts, state, due_us, width
             row.queue_id = queue_id or row.queue_id
             row.stored = True
-            row.charged = row.armed = False
+            row.charged = row.armed = row.was_given_back = False
         if state == State.PARKED:
             self._push(self._parks, due_us, offset)
 

@@ -83,6 +83,15 @@ class TenantQueues:
         it.again.append(offset)
         self._queue(it)
 
+    def add_first(self, tenant: int, offset: int) -> None:
+        """Add a record that has had its turn in vain, and give its tenant the next turn."""
+        it = self._of(tenant)
+        it.again.insert(0, offset)
+        if it.in_turn:
+            self.turns.remove(it)
+        it.in_turn = True
+        self.turns.appendleft(it)
+
     def add_queue(self, tenant: int, queue_id: int) -> None:
         """Add a key whose first record may go out."""
         it = self._of(tenant)
