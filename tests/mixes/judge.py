@@ -91,15 +91,17 @@ def _outcomes(history, ending):
 
 
 def _within_handovers(history, handlings):
-    """Leave out a queue's at-most-once calls that ended too late for a handover to wait for them."""
+    """Leave out a queue's at-most-once calls that a handover did not wait for: late, or cut off."""
     if not history.mix.has("semantics=at_most_once") or len({it.worker for it in handlings}) == 1:
         return handlings
     sent = _by(lambda it: (it.item, it.is_replayed), history.deliveries)
-    return [
-        it
-        for it in handlings
-        if any(it.ended - _HANDOVER <= each.at <= it.began for each in sent[it.item, it.is_replayed])
-    ]
+
+    def is_awaited(it):
+        sent_at = max(each.at for each in sent[it.item, it.is_replayed] if each.at <= it.began)
+        is_cut_off = any(sent_at < at < it.ended for at in history.times_of("change_leader"))
+        return it.ended - sent_at <= _HANDOVER and not is_cut_off
+
+    return list(filter(is_awaited, handlings))
 
 
 def _order(history, ending):
