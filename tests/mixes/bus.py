@@ -43,13 +43,15 @@ class WatchedBus(TestBus):
             await self.advance(_STEP)
         return condition()
 
-    async def wait_until_empty(self, waiting):
-        """Let time pass while fewer and fewer records wait, and return those that are left."""
+    async def wait_until_empty(self, waiting, repeated=lambda: 0):
+        """Let time pass while fewer records wait or more were ``repeated``, and return the rest."""
         left, end = waiting(), self.clock.time() + _PATIENCE
         while left and self.clock.time() < end:
+            repeated_before = repeated()
             await self.advance(_STEP)
             before, left = left, waiting()
-            end = self.clock.time() + _PATIENCE if len(left) < len(before) else end
+            if len(left) < len(before) or repeated() > repeated_before:
+                end = self.clock.time() + _PATIENCE
         return left
 
     def _living(self):

@@ -9,6 +9,7 @@ The scenes judge what needs the right moment, and ``judge.py`` judges the whole 
 
 from __future__ import annotations
 
+import math
 import random
 from dataclasses import fields
 from datetime import timedelta
@@ -121,7 +122,12 @@ class _Scenes:
                 [] if is_replayed and self._are_workers_busy() else self._unhandled(is_replayed=is_replayed)
             )
 
-        left = await self._bus.wait_until_empty(waiting)
+        def repeated():
+            # After these actions, a record may wait behind many that were handled before.
+            rewound = max(self._history.times_of("delete_group", "seek_group"), default=math.inf)
+            return len({it.item for it in self._history.successes(is_replayed=False) if it.began >= rewound})
+
+        left = await self._bus.wait_until_empty(waiting, repeated)
         where = "replayed" if is_replayed else "live"
         self._history.require(not left, f"progress: {len(left)} {where} records starve, such as {left[:1]}")
 

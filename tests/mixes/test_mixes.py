@@ -67,6 +67,10 @@ FOUND = {
     "fair_by=key hangs",
     "a retry follows a hang": "7110110079 ordering=none max_lease=30 fair_by=key tenant_rate=10/m "
     "rate_limit=15/m on_replay=function fails hangs parked postponed start_replay retry_record",
+    "repeats precede a record": "7110170066 ordering=none batch=30 retry=endless max_lease=30 "
+    "fair_by=key tenant_concurrency=1 on_replay=function hangs start_replay seek_group=append_time",
+    "a new leader waits for nobody": "7110200077 semantics=at_most_once fails_slowly rejected parked "
+    "deploy change_leader",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "
