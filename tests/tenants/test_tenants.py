@@ -7,6 +7,8 @@ import pytest
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.partition import fair_flow, rates, tenant_queues
 from holdfast.cluster.group_definition import Ordering
+from holdfast.storage.retries import State
+from holdfast.v1 import bus_pb2
 from tests.support.scheduler_kit import ScheduledGroup, defined
 
 
@@ -167,3 +169,18 @@ def test_a_new_leader_looks_once_for_keys_that_were_handed_out_further_on(monkey
     monkeypatch.setattr(fair_flow.FairFlow, "_queues_ahead", lambda flow: looks.append(1) or look(flow))
     assert w.offsets(w.member("other", credits=50)) == list(range(49))
     assert len(looks) == 1
+
+
+def test_retries_that_were_given_back_go_first_in_their_order():
+    w = world()
+    append(w, *"abcd")
+    failing, blocked = w.member(credits=4), w.member(credits=2, concurrency=2)
+    assert w.offsets(failing) == [0, 1, 2, 3]
+    for offset in range(4):
+        w.flow.nack(failing, 0, offset)
+        w.flow.result(offset, 1, State.WAITING, offset)
+    w.stamp_us = 1_000_000
+    assert w.offsets(blocked) == [0, 1]
+    for offset in (0, 1):
+        w.flow.nack(blocked, 0, offset, bus_pb2.NACK_KIND_RELEASE)
+    assert [w.offsets(w.member(credits=1)) for _ in range(4)] == [[0], [1], [2], [3]]

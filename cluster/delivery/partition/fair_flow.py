@@ -241,13 +241,7 @@ class FairFlow(KeyedFlow):
     def pick_retry(self, fetch: Fetch, rivals: Sequence[Flow]) -> Pick | None:
         """Lease the next tenant's retry. It shares the tenant's limits with first attempts in ``rivals``."""
         find, holder, lease, stamp_us = fetch.columns, fetch.holder, fetch.lease, fetch.stamp_us
-        while (due := self.retrying.next_due(stamp_us)) is not None:
-            row = self.retrying.get(due)
-            assert row is not None, "what is due has a row"
-            number = tenant_of_queue(row.queue_id) or row.tenant
-            add = self.due.add_first if row.was_given_back else self.due.add_again
-            add(number or find(due).tenants(self.fair_by).tenant_at(due), due)
-            self.retrying.take_due()
+        self._queue_due_retries(find, stamp_us)
         for _ in range(len(self.due.turns)):
             if (tenant := self.due.next()) is None:
                 break
@@ -261,6 +255,25 @@ class FairFlow(KeyedFlow):
                 self._limiter.spend(tenant.number, self._claimant, 0, 1)
                 return found[:2]
         return None
+
+    def _queue_due_retries(self, find: Find, stamp_us: int) -> None:
+        """Queue the due retries by tenant. Those that were given back go first, in their order."""
+        given_back: list[tuple[int, int]] = []
+        try:
+            while (due := self.retrying.next_due(stamp_us)) is not None:
+                row = self.retrying.get(due)
+                assert row is not None, "what is due has a row"
+                tenant = tenant_of_queue(row.queue_id) or row.tenant
+                tenant = tenant or find(due).tenants(self.fair_by).tenant_at(due)
+                if row.was_given_back:
+                    given_back.append((tenant, due))
+                else:
+                    self.due.add_again(tenant, due)
+                self.retrying.take_due()
+        finally:
+            # These records have left the heap, so they must be queued even if ``find`` has failed.
+            for tenant, due in reversed(given_back):
+                self.due.add_first(tenant, due)
 
     def _again_of(
         self, tenant: Tenant, holder: Holder, find: Find, stamp_us: int, *, is_retry: bool = False
