@@ -272,7 +272,8 @@ def _was_overtaken_once(history, replayed, sent_at):
         if it.worker == replayed.worker and sent_at - _MOMENT < it.began < replayed.began - _MOMENT
     ]
     at_once = [it for it in earlier if it.began < sent_at + _MOMENT]
-    return bool(at_once) and all(it.is_replayed or it in at_once for it in earlier)
+    is_taken = any(not it.is_replayed or max(it.attempt, replayed.attempt) > 1 for it in at_once)
+    return is_taken and all(it.is_replayed or it in at_once for it in earlier)
 
 
 def _crashes(history, ending):
