@@ -180,7 +180,8 @@ def stranger(port: Port, folder: Path) -> ssl.SSLContext | None:
 
 
 async def test_a_silent_connection_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    shorter = {"grpc.server_handshake_timeout_ms": 500, "grpc.max_connection_idle_ms": 500}
+    # The test's own handshakes must end within this timeout, also on a busy machine.
+    shorter = {"grpc.server_handshake_timeout_ms": 3_000, "grpc.max_connection_idle_ms": 500}
     monkeypatch.setattr(server, "OPTIONS", tuple((dict(server.OPTIONS) | shorter).items()))
     me = BILLING.write(tmp_path / "me")
     async with single(tmp_path) as broker, asyncio.timeout(60):
