@@ -17,7 +17,7 @@ import lmdb
 from holdfast.chaos import proc
 from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.processes import LocalCluster
-from holdfast.chaos.soak import allocator
+from holdfast.chaos.soak import caches
 from holdfast.errors import InternalError
 from holdfast.storage.definitions import Kind
 from holdfast.storage.port import Table
@@ -83,7 +83,7 @@ def own_rss_anon() -> int:
     """This process's own memory: the load generator's, mostly the client library's."""
     # A closed client leaves reference cycles, and Python seldom collects old ones by itself.
     gc.collect()
-    allocator.trim()
+    caches.empty()
     return proc.anonymous_bytes(os.getpid())
 
 

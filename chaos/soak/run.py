@@ -12,7 +12,7 @@ from holdfast.chaos import proc
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.s3.servers import FileServer
-from holdfast.chaos.soak import allocator, applications, copies, probe
+from holdfast.chaos.soak import applications, caches, copies, probe
 from holdfast.chaos.soak.activity import PATIENCE_S, Activity, connect
 from holdfast.chaos.soak.load import Load
 from holdfast.chaos.soak.returns import away_and_back
@@ -47,7 +47,7 @@ class Soak:
     """One run. Times are seconds since its start."""
 
     def __init__(self, directory: Path, minutes: float, records_per_s: int) -> None:
-        self.cluster = LocalCluster(directory, settings=SETTINGS, module=allocator.__name__)
+        self.cluster = LocalCluster(directory, settings=SETTINGS, module=caches.__name__)
         self._directory = directory
         self.seconds = minutes * 60
         self.watch = Watch()
@@ -122,7 +122,7 @@ class Soak:
         say(f"PROBLEM {self.problems[-1]}")
 
     async def _sample(self, interval_s: float) -> None:
-        with self.watch.noting_later() as note:
+        with self.watch.spool_samples() as note:
             while not self._stop.is_set():
                 samples = {}
                 for node, broker in self.cluster.brokers.items():

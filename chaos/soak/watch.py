@@ -60,7 +60,7 @@ class Watch:
         self.nodes.setdefault(node, []).append((at, sample))
 
     @contextmanager
-    def noting_later(self) -> Iterator[Callable[[float, str, NodeSample], object]]:
+    def spool_samples(self) -> Iterator[Callable[[float, str, NodeSample], object]]:
         """Yield a function like ``note``, whose samples wait in a file until the block ends.
 
         In memory, the samples would count as a leak of the clients.

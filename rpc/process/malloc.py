@@ -53,10 +53,11 @@ class _Mallinfo2(ctypes.Structure):
     )
 
 
-def give_back(excess_bytes: int = EXCESS_BYTES) -> bool:
+def give_back(excess_bytes: int = EXCESS_BYTES, keep_bytes: int = KEEP_BYTES) -> bool:
     """Give free memory back to the kernel when there is more than ``excess_bytes`` of it; True when it was.
 
-    Takes some milliseconds when there is much; callable from any thread.
+    ``keep_bytes`` stay at the top of the heap. The call takes some milliseconds when much is free, and any
+    thread may make it.
     """
     library = ctypes.CDLL(None)
     info = getattr(library, "mallinfo2", None)  # This function exists from glibc 2.33 on.
@@ -67,7 +68,7 @@ def give_back(excess_bytes: int = EXCESS_BYTES) -> bool:
     trim.argtypes = (ctypes.c_size_t,)
     if info().fordblks <= excess_bytes:
         return False
-    return bool(trim(KEEP_BYTES))
+    return bool(trim(keep_bytes))
 
 
 def keep_freed_memory() -> bool:

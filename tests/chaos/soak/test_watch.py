@@ -91,7 +91,7 @@ def test_the_samples_of_the_brokers_take_no_memory_during_the_run() -> None:
     wanted, seen = watch(), Watch()
     tracemalloc.start()
     try:
-        with seen.noting_later() as note:
+        with seen.spool_samples() as note:
             for node, samples in wanted.nodes.items():
                 for at, sample in samples:
                     note(at, node, replace(sample, rows=dict(sample.rows)))
