@@ -71,6 +71,8 @@ FOUND = {
     "fair_by=key tenant_concurrency=1 on_replay=function hangs start_replay seek_group=append_time",
     "a new leader waits for nobody": "7110200077 semantics=at_most_once fails_slowly rejected parked "
     "deploy change_leader",
+    "a replay takes a retry's rate": "7110080020 ordering=key concurrency=2 retry=endless fair_by=tenant "
+    "tenant_rate=10/m on_replay=run fails_slowly fails_in_replay start_replay",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "

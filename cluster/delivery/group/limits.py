@@ -153,10 +153,12 @@ class GroupLimits:
         """Tell whether a member's records must begin at once.
 
         A replayed record can wait behind live records without end. It would keep a tenant's slot meanwhile,
-        or fail by ``max_lease``.
+        or fail by ``max_lease``. It would also use up a tenant's rate each time that a live retry has to
+        wait for a slot, because retries are not prefetched.
         """
-        definition = self._state.definition
+        definition, live = self._state.definition, session.holder.beside
         is_limited = definition.tenant_concurrency > 0 or definition.max_lease_ms > 0
+        is_limited |= definition.tenant_rate > 0 and live is not None and live.share.has_left_some
         return is_limited and self._is_replay and session.holder.share.is_handler
 
     def _await_slot(self, session: Session) -> None:
