@@ -253,6 +253,10 @@ class OneGroup:
     def busy_flows(self) -> list[Flow]:
         return list(self.flows.values())
 
+    @property
+    def is_behind_turn(self) -> bool:
+        return False
+
     def flows_of(self, holder: Holder) -> list[Flow]:
         if self.definition.ordering == Ordering.PARTITION:
             return [flow for number, flow in self.flows.items() if self.owners.get(number) is holder]

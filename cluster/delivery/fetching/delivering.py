@@ -63,6 +63,11 @@ class Delivering(Protocol):
         """Return the flows of all members; idle flows may be left out."""
         ...
 
+    @property
+    def is_behind_turn(self) -> bool:
+        """Tell whether a tenant's records wait for a turn of the group's named replay, or the reverse."""
+        ...
+
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the flows that may serve a member now, in a stable order; idle flows may be left out."""
         ...

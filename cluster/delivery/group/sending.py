@@ -112,6 +112,11 @@ class Sending:
     def busy_flows(self) -> Sequence[Flow]:
         return [partition.flow for partition in self._state.partitions.busy.values()]
 
+    @property
+    def is_behind_turn(self) -> bool:
+        limits = self._state.partitions.limits
+        return limits.limiter.is_behind_turn(limits.claimant)
+
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the busy flows that a member may be sent records of, except those being handed over."""
         session = self._by_holder.get(holder)

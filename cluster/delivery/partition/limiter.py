@@ -138,6 +138,10 @@ class Limiter:
         """Tell whether a claimant is queued for an account, and so will be resumed."""
         return claimant in self._waiting.get(account, ())
 
+    def is_behind_turn(self, claimant: Claimant) -> bool:
+        """Tell whether a claimant is queued for an account that is reserved for another claimant."""
+        return any(self.is_waiting(account, claimant) for account in self._turns)
+
     def has_slot(self, account: int) -> bool:
         """Tell whether an account is below its concurrency limit."""
         return not self.concurrency or self.held.get(account, 0) < self.concurrency
