@@ -32,6 +32,8 @@ def start(client, test, caplog):
 
         async def handle(record: Record) -> None:
             await test.clock.sleep(seconds_of(record))
+            if record.value == b"fails":
+                raise ValueError("the record's own failure")
 
         for _ in range(workers):
             test.include(subscriber("t", group="g", **options)(handle))
@@ -90,6 +92,27 @@ async def test_live_and_replayed_records_do_not_fail_for_waiting_on_each_other(c
     await test.advance(100)
     assert test.dead_letters("dead") == []
     assert Counter(record.replay for record in test.calls("g")) == {None: 14, "fix": 4}
+
+
+@pytest.mark.parametrize(("seconds", "seek_at"), [(7, 1), (7, 4), (2, 1)])
+@pytest.mark.parametrize("to", ["earliest", "latest"])
+@pytest.mark.parametrize("value", [b"works", b"fails"])
+@pytest.mark.parametrize(
+    ("ordering", "has_keys"), [("partition", True), ("key", True), ("key", False), ("none", False)]
+)
+async def test_no_call_fails_for_its_wait_behind_the_prefetch_from_before_a_seek(
+    client, test, start, ordering, has_keys, value, to, seconds, seek_at
+):
+    await start(lambda _: seconds, ordering=ordering, prefetch=120)
+    for number in range(20 // seconds + 1):
+        await test.publish("t", value, str(number) if has_keys else None)
+    await test.advance(seek_at)
+    await client.seek_group("g", to=to)
+    await test.publish("t", b"later")
+    await test.advance(100)
+    errors = [error for letter in test.dead_letters("dead") for _, error in letter.errors]
+    assert [error for error in errors if "own failure" not in error] == []
+    assert b"later" in [record.value for record in test.calls("g")]
 
 
 async def test_two_workers_do_not_leave_a_partition_to_each_other(client, test, start):

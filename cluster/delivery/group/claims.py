@@ -78,10 +78,14 @@ def take_claim(handler: SettleHandler, group: str, consumed: bus_pb2.Consumed) -
             session's, or not any more; ``metadata`` has its place.
         InvalidArgumentError: the message is malformed.
     """
-    claim = Claim(handler.session, group)
+    claim, member = Claim(handler.session, group), handler.session.holder
     try:
         for item in consumed.offsets:
-            _lend(handler, claim, item)
+            held = member.in_flight
+            try:
+                _lend(handler, claim, item)
+            finally:
+                member.note_outcome(item.lease, handler.now, held)
         _name(claim, handler)
     except HoldfastError:
         claim.give_back()
@@ -101,7 +105,6 @@ def _lend(handler: SettleHandler, claim: Claim, item: bus_pb2.OffsetRuns) -> Non
     refused = flow.lend(lender, item.lease, ranges, claim.holder)
     if refused:
         raise _error(claim, partition, refused[0])
-    lender.note_outcome(item.lease, handler.now)
     claim.partitions[partition] = partition.alias
 
 

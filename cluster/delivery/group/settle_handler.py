@@ -172,7 +172,7 @@ class SettleHandler(NamedTuple):
         # exception at the end.
         acks, nacks, extensions = message.acks[:], message.nacks[:], message.extensions[:]
         _check_length(acks + [each.of for each in extensions], len(nacks))
-        session, refusals = self.session, list[bus_pb2.Refusal]()
+        session, holder, refusals = self.session, self.session.holder, list[bus_pb2.Refusal]()
 
         session.unsettled += 1
         # Remember the aliases now. When the log answers, the partitions may have new aliases or be gone.
@@ -195,14 +195,19 @@ class SettleHandler(NamedTuple):
         receipt = Receipt(answer)
         try:
             for ack in acks:
+                held = holder.in_flight
                 refusals += self._ack(ack, receipt, may_wait=message.may_wait)
+                holder.note_outcome(ack.lease, self.now, held)
             for nack in nacks:
+                held = holder.in_flight
                 refusals += self._nack(nack, receipt)
+                if nack.kind != bus_pb2.NACK_KIND_RELEASE:
+                    holder.note_outcome(nack.lease, self.now, held)
             for extension in extensions:
                 refusals += self._extend(extension)
         finally:
             for partition in named:
-                self.progress.keep_until_stored(partition, session.holder)
+                self.progress.keep_until_stored(partition, holder)
             receipt.end()
 
     def _ack(self, ack: bus_pb2.OffsetRuns, receipt: Receipt, *, may_wait: bool) -> Iterable[bus_pb2.Refusal]:
@@ -214,14 +219,10 @@ class SettleHandler(NamedTuple):
             needed = "records of an exactly-once group are settled by a transaction that consumes them"
             return _all(ack.slot, ack.lease, ranges, TransactionRequiredError(needed))
         flow, holder = partition.flow, self.session.holder
-        held = holder.in_flight
         if ack.cumulative:
             outcome = flow.settle_below(holder, ack.base)
         else:
             outcome = flow.settle(holder, ack.lease, ranges)
-        if holder.in_flight < held:
-            # A call has ended even if its ack settles nothing, as after a seek.
-            holder.note_outcome(ack.lease, self.now)
         if outcome.settled:
             acked = sum(end - first for first, end in outcome.settled)
             self.tally.acked += acked
@@ -264,8 +265,6 @@ class SettleHandler(NamedTuple):
         if nacked.refused is not None:
             return [_refusal(nack.slot, nack.lease, nacked.refused)]
         released = kind == bus_pb2.NACK_KIND_RELEASE
-        if nacked.charge is not None or not released:
-            holder.note_outcome(nack.lease, self.now)
         if nacked.charge is not None:
             # Store a traceback only from this feature level on, because an older broker could not erase the
             # traceback from its log.

@@ -49,16 +49,18 @@ class Ages:
             first, turns = merged.first, merged.turns if turns is None else turns
         self._periods.append(_Period(lease, first, now, turns))
 
-    def restart(self, lease: int | None, now: float, turns: int = 0) -> None:
+    def restart(self, lease: int | None, now: float, turns: int = 0, *, was_leased: bool = True) -> None:
         """Note the end of a call of a lease, or with None of the other stream, which has freed a slot.
 
         Args:
             turns: how many outcomes the records behind that call may wait for from now on.
+            was_leased: False if the call's records had lost their lease, as in a seek. The leader then took
+                that call's slot for free, so even the records that seemed to begin at once have waited.
         """
         if not (lease or self._has_claims):
             lease = None  # An ack without a lease number must not hide a hanging call for ever.
         for period in self._periods:
-            if period.turns is None:
+            if period.turns is None and was_leased:
                 continue
             if lease is not None and period.lease >= lease:
                 period.start, period.turns = now, turns

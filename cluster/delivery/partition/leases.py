@@ -67,7 +67,7 @@ class Holder:
     alone: bool = False
     #: The member was told to run that suspect alone in its whole process.
     is_isolated: bool = True
-    #: A batch waits for more credits until this time, and then the stream fetches again.
+    #: The stream fetches again at this time. Until then a batch waits for credits, or a retry for a turn.
     linger_until: float | None = None
     #: The start times of the leases, which are used to enforce ``max_lease_ms``.
     ages: Ages = field(default_factory=Ages)
@@ -87,10 +87,19 @@ class Holder:
         """Tell whether the holder may be sent another record."""
         return self.credits > 0 and not self.load.full(self.in_flight)
 
-    def note_outcome(self, lease: int, now: float) -> None:
-        """Note the end of a call, for which the member's prefetched records may have waited."""
+    def note_outcome(self, lease: int, now: float, held_before: int) -> None:
+        """Note the end of a call, for which the member's prefetched records may have waited.
+
+        A refused outcome counts too, because its call has had a slot all the same.
+
+        Args:
+            held_before: the value of ``in_flight`` before the outcome was applied.
+        """
+        was_leased = self.in_flight < held_before
+        if not (was_leased or lease):
+            return  # An ack of no record only asks for a confirmation.
         self.handouts.restart(lease, now)
-        self.ages.restart(lease, now, self._turns)
+        self.ages.restart(lease, now, self._turns, was_leased=was_leased)
         if self.beside is not None:
             self.beside.ages.restart(None, now)
 

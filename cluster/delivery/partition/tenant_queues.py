@@ -84,7 +84,7 @@ class TenantQueues:
         self._queue(it)
 
     def add_first(self, tenant: int, offset: int) -> None:
-        """Add a record that has had its turn in vain, and give its tenant the next turn."""
+        """Add a record that a member gave back without beginning it, and give its tenant the next turn."""
         it = self._of(tenant)
         it.again.insert(0, offset)
         if it.in_turn:

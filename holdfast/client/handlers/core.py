@@ -54,6 +54,9 @@ CANCEL_GRACE = 5.0
 #: A call may free its slot while it waits for its commit. These limits bound the number of such calls and
 #: their total handler time. The limits are low, because a crash repeats all of these calls.
 _MAX_COMMITTING, _MAX_COMMITTING_SECONDS = 512, 0.02
+#: Records stay in the worker if they have waited behind a lost call for less than this part of ``max_lease``.
+#: Otherwise the many lost calls of one seek could release a record so often that it counts as failed.
+_NEGLIGIBLE_WAIT = 1 / 64
 #: Abandoned calls may be merely slow, so they count as hung only when they have held all slots for this long.
 HUNG_SECONDS = 10.0
 
@@ -302,9 +305,9 @@ class RunnerCore:
             self._conclude(call, ACK, now, out, apart)
         else:
             self._failed(call, error, now, out, apart)
-        if call.has_overrun:
-            # Brokers refuse this call's outcome, so it does not restart the time of the records behind it.
-            self._give_back_blocked([call], math.inf, out)
+        if self.policy.max_lease and (call.has_overrun or call.lost):
+            # Brokers may get no outcome of this call, and then count it in the time of the records behind it.
+            self._give_back_blocked([call], now - self.policy.max_lease * _NEGLIGIBLE_WAIT, out)
         return self._go_on(now, out)
 
     def tick(self, now: float) -> list[Decision]:
@@ -695,15 +698,17 @@ class RunnerCore:
     def _give_back_blocked(self, calls: Iterable[Call], moment: float, out: list[Decision]) -> None:
         """Release the waiting records, if one has waited behind one of the calls since before ``moment``.
 
-        Brokers do not know that a call still runs after ``max_lease``. They would take the next record for a
-        running one, and charge it an attempt. Retries of the long call's own records are not released.
+        Brokers do not know that a call still runs after ``max_lease`` or a seek. They would take the next
+        record for a running one, and charge it an attempt. Retries of the long call's own records are not
+        released.
         """
         long = [call for call in calls if call.began < moment]
         if not long or self._keeps or self._lingers or self.is_held:
             return
 
         def is_blameless(job: Job) -> bool:
-            return not any(job.record[:3] in call.jobs_by_place for call in long)
+            earlier = (call.jobs_by_place.get(job.record[:3]) for call in long)
+            return not any(it and it.record.attempt < job.record.attempt for it in earlier)
 
         if any(job.since < moment and is_blameless(job) for job in self._queues):
             self._release(sorted(self._queues.remove(is_blameless, None), key=lambda job: job.number), out)
