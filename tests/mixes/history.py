@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from dataclasses import dataclass, field
 
 from .drawing import Mix
@@ -101,6 +102,21 @@ class History:
 
     def times_of(self, *names):
         return [at for at, name in self.events if name in names]
+
+    @property
+    def rewinds(self):
+        """Return the times of the actions after which handled records may come again."""
+        return self.times_of("seek_group", "delete_group")
+
+    def sent_times(self):
+        """Map each handling to the time of its record's last delivery before the call."""
+        times = defaultdict(list)
+        for it in self.deliveries:
+            times[it.item, it.is_replayed].append(it.at)
+        return {
+            it: max((at for at in times[it.item, it.is_replayed] if at <= it.began), default=it.began)
+            for it in self.handlings
+        }
 
     def successes(self, *, is_replayed):
         return [it for it in self.handlings if it.outcome == "ok" and it.is_replayed == is_replayed]

@@ -17,7 +17,6 @@ from .table import BACKOFF, QUICK, TIMEOUT
 #: A test bus may run a step this many seconds early or late.
 _MOMENT = 0.02
 _HANDOVER = DeliverySettings().handover
-_REPEATING = ("seek_group", "delete_group")
 _KILLS = ("crash", "kill_worker")
 
 
@@ -67,7 +66,7 @@ def _outcomes(history, ending):
         Counter(ending.letters),
     )
     called = {it.item for it in history.handlings if not it.is_replayed}
-    repeats = history.times_of(*_REPEATING)
+    repeats = history.rewinds
     may_repeat = repeats or history.times_of(*_KILLS) or _takes_records_back(history)
     for item in history.items:
         if not item.is_wanted or item.kind in UNFIT:
@@ -80,7 +79,7 @@ def _outcomes(history, ending):
             calls = Counter(it.outcome for it in history.handlings if it.item is item and not it.is_replayed)
             is_once = sum(it.item is item and not it.is_replayed for it in history.deliveries) <= 1
             require(is_once or repeats, f"at most once: {item} came again")
-            may_be_lost = history.times_of(*_KILLS, "change_leader", *_REPEATING) or item.kind in UNFIT
+            may_be_lost = repeats or history.times_of(*_KILLS, "change_leader") or item.kind in UNFIT
             require(calls or may_be_lost or item.is_given_up or not item.is_wanted, f"loss: {item}")
         elif item.is_wanted and item.kind not in UNFIT:
             require(handled[item] or letters[item] or item.is_given_up, f"loss: {item}")
@@ -90,14 +89,13 @@ def _outcomes(history, ending):
             )
 
 
-def _within_handovers(history, handlings):
+def _within_handovers(history, handlings, sent_times):
     """Leave out a queue's at-most-once calls that a handover did not wait for: late, or cut off."""
     if not history.mix.has("semantics=at_most_once") or len({it.worker for it in handlings}) == 1:
         return handlings
-    sent = _by(lambda it: (it.item, it.is_replayed), history.deliveries)
 
     def is_awaited(it):
-        sent_at = max(each.at for each in sent[it.item, it.is_replayed] if each.at <= it.began)
+        sent_at = sent_times[it]
         is_cut_off = any(sent_at < at < it.ended for at in history.times_of("change_leader"))
         return it.ended - sent_at <= _HANDOVER and not is_cut_off
 
@@ -108,10 +106,10 @@ def _order(history, ending):
     """Check that the records of a queue are handled one at a time and in order (promises 11 and 31)."""
     if _takes_records_back(history):
         return
-    seeks = history.times_of("seek_group", "cancel_replay")
+    seeks, sent_times = history.times_of("seek_group", "cancel_replay"), history.sent_times()
     in_order = (it for it in history.handlings if not it.item.is_moved)
     for queue in _by(lambda it: (it.is_replayed, history.queue_of(it.item)), in_order).values():
-        handlings = _within_handovers(history, queue)
+        handlings = _within_handovers(history, queue, sent_times)
         for first, second in pairwise(handlings):
             is_apart = first.call == second.call or first.ended <= second.began
             is_cut_off = any(first.began <= at <= first.ended for at in seeks)
@@ -120,7 +118,7 @@ def _order(history, ending):
             history.require(is_apart or is_cut_off, f"order: {second.item} ran beside {first.item}")
         offsets = [it.item.offset for it in handlings if it.outcome == "ok" and not it.item.is_given_up]
         firsts = list(dict.fromkeys(offsets))
-        if not history.times_of(*_REPEATING):
+        if not history.rewinds:
             history.require(firsts == sorted(firsts), f"order: {queue[0].item} is followed by {firsts}")
             history.require(offsets[-1:] == firsts[-1:], f"order: the calls end on an old record: {offsets}")
 
@@ -152,7 +150,7 @@ def _results(history, ending):
         return
     results = Counter((it["id"], it["is_replayed"]) for it in map(json.loads, ending.results))
     for item in history.items:
-        count, may_repeat = results[item.id, False], history.times_of(*_REPEATING) or item.is_moved
+        count, may_repeat = results[item.id, False], history.rewinds or item.is_moved
         is_handled = item.is_wanted and item.kind not in UNFIT and item not in ending.letters
         history.require(count or item.is_given_up or not is_handled, f"exactly once: {item} has no result")
         history.require(count <= 1 or may_repeat, f"exactly once: {item} has {count} results")
@@ -233,12 +231,16 @@ def _tenant_slots(history, ending):
     if not history.mix.has(name):
         return
     upsets, has_bound = history.times_of(*_KILLS, "change_leader", "seek_group", "cancel_replay"), False
-    upset_for = math.inf if _has_slow_halves(history) else 3 * TIMEOUT
+    sent_times = history.sent_times()
     for handlings in _by(lambda it: history.tenant_of(it.item), history.handlings).values():
         for it in handlings:
             since, limit = _limit_at(history, name, it.began)
-            running = sum(other.began <= it.began < other.ended for other in handlings)
-            is_upset = any(0 <= it.began - at <= upset_for for at in upsets) or _takes_records_back(history)
+            beside = [other for other in handlings if other.began <= it.began < other.ended]
+            upset_at = max((at for at in upsets if at <= it.began), default=-math.inf)
+            # The leader no longer counts what it sent before an upset, and slow halves can outlast that.
+            counted_from = upset_at if _has_slow_halves(history) else -math.inf
+            running = sum(sent_times[other] > counted_from for other in beside)
+            is_upset = it.began - upset_at <= 3 * TIMEOUT or _takes_records_back(history)
             is_lowered = 0 < since > it.began - 4 * QUICK - history.mix.get("max_wait", 0)
             history.require(
                 running <= limit or is_upset or is_lowered, f"{name}: {running} ran with {it.item}"
@@ -280,7 +282,7 @@ def _crashes(history, ending):
     """Check how many crashes a killing record has caused (promise 30)."""
     mix = history.mix
     attempts = mix.get("retry").attempts if mix.has("retry") else 0
-    restarts = history.times_of("kill_worker", "change_leader", *_REPEATING)
+    restarts = history.rewinds or history.times_of("kill_worker", "change_leader")
     if attempts and not restarts and not any(it.is_moved for it in history.items if it.kind == "kills"):
         crashes = len(history.times_of("crash"))
         history.require(crashes <= most_crashes(mix, attempts), f"crashes: one record caused {crashes}")

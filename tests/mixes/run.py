@@ -124,7 +124,7 @@ class _Scenes:
 
         def repeated():
             # After these actions, a record may wait behind many that were handled before.
-            rewound = max(self._history.times_of("delete_group", "seek_group"), default=math.inf)
+            rewound = max(self._history.rewinds, default=math.inf)
             return len({it.item for it in self._history.successes(is_replayed=False) if it.began >= rewound})
 
         left = await self._bus.wait_until_empty(waiting, repeated)
@@ -291,7 +291,7 @@ class _Scenes:
         """Tell whether a live record has had its first attempt after the first ``sent`` deliveries."""
         history = self._history
         # After these actions, even the records that were handled before wait for a first attempt.
-        rewound = max(history.times_of("delete_group", "seek_group"), default=0.0)
+        rewound = max(history.rewinds, default=0.0)
         earlier = {it.item for it in history.deliveries[:sent] if it.at >= rewound and not it.is_replayed}
         return any(not it.is_replayed and it.item not in earlier for it in history.deliveries[sent:])
 
