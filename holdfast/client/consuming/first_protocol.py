@@ -45,7 +45,7 @@ class _Call:
         #: The read of the broker's next message. It goes on while ``read`` returns a confirmation.
         self._reading: asyncio.Future[object] | None = None
         #: This event wakes ``read``: the broker's message has arrived, or a Settle was confirmed.
-        self._news = asyncio.Event()
+        self._wake_reader = asyncio.Event()
         self._fresh = True
         self._aliases: dict[PartitionId, int] = {}
         self._partition_ids: dict[int, PartitionId] = {}
@@ -121,10 +121,10 @@ class _Call:
         while not self._responses:
             if self._reading is None:
                 self._reading = asyncio.ensure_future(self._call.read())
-                self._reading.add_done_callback(lambda _: self._news.set())
+                self._reading.add_done_callback(lambda _: self._wake_reader.set())
             if not self._reading.done():
-                self._news.clear()
-                await self._news.wait()
+                self._wake_reader.clear()
+                await self._wake_reader.wait()
                 continue
             response, self._reading = self._reading.result(), None
             if not isinstance(response, bus_pb2.SubscribeResponse):
@@ -213,4 +213,4 @@ class _Call:
             ):
                 del self._waiting[number]
                 self._responses.append(bus_pb2.SubscribeResponse(settled=bus_pb2.Settled(number=number)))
-                self._news.set()
+                self._wake_reader.set()
