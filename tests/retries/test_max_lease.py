@@ -26,7 +26,12 @@ def start(client, test, caplog):
         ordering = options.get("ordering", "partition")
         retry = Retry(attempts=attempts, initial=1, maximum=1)
         wanted = GroupDefinition(
-            topics="t", ordering=ordering, max_lease=LONGEST, retry=retry, dead_letter="dead"
+            topics="t",
+            ordering=ordering,
+            semantics=options.get("semantics", "at_least_once"),
+            max_lease=LONGEST,
+            retry=retry,
+            dead_letter="dead",
         )
         await client.create_group("g", wanted)
 
@@ -94,16 +99,19 @@ async def test_live_and_replayed_records_do_not_fail_for_waiting_on_each_other(c
     assert Counter(record.replay for record in test.calls("g")) == {None: 14, "fix": 4}
 
 
-@pytest.mark.parametrize(("seconds", "seek_at"), [(7, 1), (7, 4), (2, 1)])
+@pytest.mark.parametrize(("seconds", "seek_at"), [(7, 1), (2, 1)])
 @pytest.mark.parametrize("to", ["earliest", "latest"])
-@pytest.mark.parametrize("value", [b"works", b"fails"])
+@pytest.mark.parametrize(
+    ("value", "semantics"),
+    [(b"works", "at_least_once"), (b"fails", "at_least_once"), (b"works", "exactly_once")],
+)
 @pytest.mark.parametrize(
     ("ordering", "has_keys"), [("partition", True), ("key", True), ("key", False), ("none", False)]
 )
 async def test_no_call_fails_for_its_wait_behind_the_prefetch_from_before_a_seek(
-    client, test, start, ordering, has_keys, value, to, seconds, seek_at
+    client, test, start, ordering, has_keys, value, semantics, to, seconds, seek_at
 ):
-    await start(lambda _: seconds, ordering=ordering, prefetch=120)
+    await start(lambda _: seconds, ordering=ordering, semantics=semantics, prefetch=120)
     for number in range(20 // seconds + 1):
         await test.publish("t", value, str(number) if has_keys else None)
     await test.advance(seek_at)
@@ -113,6 +121,26 @@ async def test_no_call_fails_for_its_wait_behind_the_prefetch_from_before_a_seek
     errors = [error for letter in test.dead_letters("dead") for _, error in letter.errors]
     assert [error for error in errors if "own failure" not in error] == []
     assert b"later" in [record.value for record in test.calls("g")]
+
+
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+async def test_a_call_that_hangs_through_a_seek_still_ends(client, test, start, ordering):
+    await start(lambda _: 600, ordering=ordering, concurrency=4)
+    await test.publish("t", b"hangs", "hangs")
+    await test.advance(2)
+    await client.seek_group("g", to="earliest")
+    await test.advance(2 * LONGEST)
+    assert [letter.value for letter in test.dead_letters("dead")] == [b"hangs"]
+
+
+async def test_a_repeated_ack_does_not_excuse_a_record_that_is_held_too_long(client, test, start):
+    await start(None, ordering="none", workers=0)
+    await publish_at_once(client, 2, keys=2)
+    first, second = await client.receive("g", 2)
+    for _ in range(LONGEST + 2):
+        await client.settle([first.token])
+        await test.advance(1)
+    assert [letter.key for letter in test.dead_letters("dead")] == [second.record.key]
 
 
 async def test_two_workers_do_not_leave_a_partition_to_each_other(client, test, start):
@@ -178,3 +206,35 @@ async def test_only_the_record_of_a_call_that_hangs_runs_out_of_attempts(client,
     await publish_at_once(client, 3, keys=3)
     await test.advance(5 * LONGEST)
     assert [letter.key for letter in test.dead_letters("dead")] == [b"0"]
+
+
+@pytest.mark.parametrize("ordering", ["key", "none"])
+async def test_a_worker_keeps_giving_back_what_waits_behind_a_hanging_call_and_its_retry(
+    client, test, start, ordering
+):
+    await start(lambda it: 600 if it.value == b"hangs" else 0, ordering=ordering, attempts=4)
+    await test.publish("t", b"hangs", "hangs")
+    await test.advance(0.01)
+    await publish_at_once(client, 3, keys=3)
+    await test.advance(8 * LONGEST)
+    assert [letter.value for letter in test.dead_letters("dead")] == [b"hangs"]
+    assert (await client.group("g")).redeliveries["max_lease"] == 3
+    assert await client.retries("g") == []
+
+
+@pytest.mark.parametrize("live", [1, 3])
+@pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+async def test_no_replayed_record_fails_for_its_wait_behind_a_call_from_before_a_seek(
+    client, test, start, ordering, semantics, live
+):
+    await start(lambda _: 7, ordering=ordering, semantics=semantics, on_replay="run")
+    await publish_at_once(client, 4, keys=4)
+    await test.advance(30)
+    await publish_at_once(client, live, keys=live)
+    await test.advance(2.5)
+    await client.seek_group("g", to="latest")
+    await client.start_replay("fix", "g", start="earliest")
+    await test.advance(100)
+    assert test.dead_letters("dead") == []
+    assert sum(record.replay == "fix" for record in test.calls("g")) == 4 + live

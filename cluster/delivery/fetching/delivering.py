@@ -65,7 +65,7 @@ class Delivering(Protocol):
 
     @property
     def is_behind_turn(self) -> bool:
-        """Tell whether a tenant's records wait for a turn of the group's named replay, or the reverse."""
+        """Tell whether a tenant's records wait because another group that shares its limit has the turn."""
         ...
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:

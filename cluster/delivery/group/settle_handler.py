@@ -201,7 +201,8 @@ class SettleHandler(NamedTuple):
             for nack in nacks:
                 held = holder.in_flight
                 refusals += self._nack(nack, receipt)
-                if nack.kind != bus_pb2.NACK_KIND_RELEASE:
+                # A release follows no call, unless a seek has kept the call's transaction from committing.
+                if nack.kind != bus_pb2.NACK_KIND_RELEASE or holder.predates_seek(nack.lease):
                     holder.note_outcome(nack.lease, self.now, held)
             for extension in extensions:
                 refusals += self._extend(extension)

@@ -153,6 +153,8 @@ class FlowRows(ABC):
         self._dying.clear()
         self._extended.clear()
         self._releases.clear()
+        for it in self.leases:
+            it.holder.lease_at_seek = it.holder.lease
         self._void_leases()
         self._let_go = {offset for offset in self._let_go if self.leases.at(offset) is not None}
 

@@ -54,7 +54,7 @@ class Ages:
 
         Args:
             turns: how many outcomes the records behind that call may wait for from now on.
-            was_leased: False if the call's records had lost their lease, as in a seek. The leader then took
+            was_leased: False if the call's records had lost their lease in a seek. The leader then took
                 that call's slot for free, so even the records that seemed to begin at once have waited.
         """
         if not (lease or self._has_claims):
@@ -66,6 +66,8 @@ class Ages:
                 period.start, period.turns = now, turns
             elif period.turns and period.start < now:
                 period.start, period.turns = now, period.turns - 1
+            elif lease is None and not was_leased:
+                period.start = now
 
     def age_of(self, lease: int, now: float) -> float:
         """Return about how many seconds ago a lease began, or 0 if it is not tracked."""

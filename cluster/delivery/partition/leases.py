@@ -61,6 +61,8 @@ class Holder:
     in_flight: int = 0
     #: The lease number of the last delivery, or 0 before the first.
     lease: int = 0
+    #: The value of ``lease`` at the last seek that took records from the member, or 0.
+    lease_at_seek: int = 0
     #: The index of the flow at which the next fetch begins.
     turn: int = 0
     #: The member is handling a suspect, and gets no other record.
@@ -87,21 +89,25 @@ class Holder:
         """Tell whether the holder may be sent another record."""
         return self.credits > 0 and not self.load.full(self.in_flight)
 
+    def predates_seek(self, lease: int) -> bool:
+        """Tell whether a lease began before the last seek that took records from the member."""
+        return 0 < lease <= self.lease_at_seek
+
     def note_outcome(self, lease: int, now: float, held_before: int) -> None:
         """Note the end of a call, for which the member's prefetched records may have waited.
 
-        A refused outcome counts too, because its call has had a slot all the same.
+        An outcome counts if it has ended a lease, or if a seek has. Others are late or repeated.
 
         Args:
             held_before: the value of ``in_flight`` before the outcome was applied.
         """
         was_leased = self.in_flight < held_before
-        if not (was_leased or lease):
-            return  # An ack of no record only asks for a confirmation.
+        if not (was_leased or self.predates_seek(lease)):
+            return
         self.handouts.restart(lease, now)
         self.ages.restart(lease, now, self._turns, was_leased=was_leased)
         if self.beside is not None:
-            self.beside.ages.restart(None, now)
+            self.beside.ages.restart(None, now, was_leased=was_leased)
 
     def note_lease(self, lease: int, now: float, longest: float, owned: int) -> None:
         """Begin to time a lease whose records are in flight, against ``longest`` seconds."""

@@ -52,7 +52,7 @@ def expired(first: int, end: int) -> Refused:
         first,
         end - 1,
         LeaseExpiredError(
-            f"the lease of offsets {first}..{end - 1} is over, or void since an earlier record failed;"
-            " what is not settled is delivered again"
+            f"the lease of offsets {first}..{end - 1} is over, or void after a seek or an earlier record's "
+            "failure; what is not settled is delivered again"
         ),
     )

@@ -27,7 +27,7 @@ class RetryShare:
     is_handler: bool = False
     #: The member has got no record since it paused. If it grants one credit, its circuit breaker is testing.
     has_paused: bool = False
-    #: The last fetch left a due retry for other members.
+    #: The last fetch left records for other members: due retries, suspects, or those of a lost member.
     has_left_some: bool = False
     #: The number of records that the member has been sent.
     sent: int = 0

@@ -141,6 +141,10 @@ class RunnerCore:
         self.calls: dict[Call, None] = {}
         #: The number of records in calls that are not abandoned, and the number of abandoned calls.
         self._working = self._abandoned = 0
+        #: These jobs take no room, because the member has granted new credits for them.
+        self._lost_at_work: set[Job] = set()
+        #: A call of the core in ``beside`` that has just ended, and of which brokers may get no outcome.
+        self._unreported: Call | None = None
         #: Whether a call may free its slot while it waits for its commit. The runner sets this.
         self.commits_free_slots = False
         #: The seconds that the handler took in each call that is COMMITTING.
@@ -156,7 +160,7 @@ class RunnerCore:
     @property
     def room(self) -> int:
         """Return the number of further records that fit here."""
-        return self._capacity - self._queues.waiting - self._working
+        return self._capacity - self._queues.waiting - self._working + len(self._lost_at_work)
 
     @property
     def at_work(self) -> list[Call]:
@@ -306,8 +310,9 @@ class RunnerCore:
         else:
             self._failed(call, error, now, out, apart)
         if self.policy.max_lease and (call.has_overrun or call.lost):
-            # Brokers may get no outcome of this call, and then count it in the time of the records behind it.
-            self._give_back_blocked([call], now - self.policy.max_lease * _NEGLIGIBLE_WAIT, out)
+            self._give_back_behind(call, now, out)
+            if self.beside is not None:
+                self.beside._unreported = call
         return self._go_on(now, out)
 
     def tick(self, now: float) -> list[Decision]:
@@ -338,6 +343,9 @@ class RunnerCore:
     def fill(self, now: float) -> list[Decision]:
         """Begin waiting records in free slots, such as those that the core in ``beside`` has freed."""
         out: list[Decision] = []
+        if (call := self._unreported) is not None:
+            self._unreported = None
+            self._give_back_behind(call, now, out)
         self._fill(now, out)
         return out
 
@@ -373,7 +381,8 @@ class RunnerCore:
         if queue_id is None and (waiting := next(filter(meant, self._queues), None)):
             queue_id = waiting.queue_id
         gone = [] if queue_id is None else self._queues.remove(meant, queue_id)
-        for job in (*gone, *filter(meant, self._jobs_at_work())):
+        self._lost_at_work.update(at_work := list(filter(meant, self._jobs_at_work())))
+        for job in (*gone, *at_work):
             job.state = LOST
             break_run(job.record)
         out: list[Decision] = []
@@ -493,6 +502,11 @@ class RunnerCore:
         flows = self._phase is _RUNNING and self._flow_control.flows and self.room > 0
         return self._queues.take_batch(size, self._options.max_wait if flows else -math.inf, now)
 
+    def _end_work(self, call: Call) -> None:
+        self._working -= len(call.batch)
+        if self._lost_at_work:
+            self._lost_at_work.difference_update(call.batch)
+
     def _jobs_at_work(self) -> list[Job]:
         return [job for call in self.at_work for job in call.batch]
 
@@ -569,7 +583,7 @@ class RunnerCore:
 
     def _consume(self, call: Call, now: float, out: list[Decision], apart: Container[Job]) -> None:
         """Follow a failed call with a transaction that only consumes its records, in place of an ack."""
-        self._working -= len(call.batch)
+        self._end_work(call)
         for job in call.batch:
             if job not in apart:
                 job.skip, job.verdict = True, ACK
@@ -577,7 +591,7 @@ class RunnerCore:
 
     def _put_back(self, call: Call, out: list[Decision], *, in_halves: bool) -> None:
         """Queue the unsettled records of a call again. No attempt is charged."""
-        self._working -= len(call.batch)
+        self._end_work(call)
         self._release([job for job in call.batch if job.state is JobState.LEAVING], out)
         back = [job for job in call.batch if job.state is OPEN and self._holds(job.record)]
         for job in back if in_halves else ():
@@ -595,7 +609,7 @@ class RunnerCore:
         is_refused: bool = False,
     ) -> None:
         """Report one outcome for each record of a call, and free their queues."""
-        self._working -= len(call.batch)
+        self._end_work(call)
         if self._keeps and verdict.outcome is not Outcome.ACK:
             out.append(gone(call.place, verdict, *(job.record for job in call.batch)))
             verdict = ACK
@@ -695,20 +709,25 @@ class RunnerCore:
         if self._flow_control.shut and not self._keeps:
             self._release(self._queues.drop(), out)
 
+    def _give_back_behind(self, ended: Call, now: float, out: list[Decision]) -> None:
+        """Release the records behind a call without an outcome, because brokers count their wait as work."""
+        self._give_back_blocked([ended], now - self.policy.max_lease * _NEGLIGIBLE_WAIT, out)
+
     def _give_back_blocked(self, calls: Iterable[Call], moment: float, out: list[Decision]) -> None:
         """Release the waiting records, if one has waited behind one of the calls since before ``moment``.
 
         Brokers do not know that a call still runs after ``max_lease`` or a seek. They would take the next
-        record for a running one, and charge it an attempt. Retries of the long call's own records are not
-        released.
+        record for a running one, and charge it an attempt. A record whose own call still runs stays,
+        because that call may hang, and the record must then use up its attempts.
         """
         long = [call for call in calls if call.began < moment]
         if not long or self._keeps or self._lingers or self.is_held:
             return
 
+        running = [call for call in long if call in self.calls or (self.beside and call in self.beside.calls)]
+
         def is_blameless(job: Job) -> bool:
-            earlier = (call.jobs_by_place.get(job.record[:3]) for call in long)
-            return not any(it and it.record.attempt < job.record.attempt for it in earlier)
+            return not any(job.record[:3] in call.jobs_by_place for call in running)
 
         if any(job.since < moment and is_blameless(job) for job in self._queues):
             self._release(sorted(self._queues.remove(is_blameless, None), key=lambda job: job.number), out)

@@ -245,7 +245,7 @@ class MemberSession:
 
     async def _wait(self, until: float) -> None:
         linger = self._session.holder.linger_until
-        # A batch waits for more credits until ``linger``. Ignore that time unless a fetch will follow: only a
+        # The stream must fetch again at ``linger``. Ignore that time unless a fetch will follow: only a
         # fetch clears it, so a time in the past would make the sending loop spin.
         if linger is not None and self._asks:
             until = min(until, linger)
