@@ -190,7 +190,8 @@ class Machine(RuleBasedStateMachine):
         given_up = [
             each.record for job in self.calls if job.state is CallState.ABANDONED for each in job.batch
         ]
-        assert self.core.room == 50 - len(waiting) - len(begun) + len(given_up)
+        at_work = [r for r in begun if not any(r is other for other in (*given_up, *self.lost))]
+        assert self.core.room == 50 - len(waiting) - len(at_work)
         due = self.core.batch_due
         assert due is None or due > self.now, "what has waited long enough has begun"
         assert self.core.left == bool(self.left)

@@ -133,6 +133,40 @@ async def test_a_call_that_hangs_through_a_seek_still_ends(client, test, start, 
     assert [letter.value for letter in test.dead_letters("dead")] == [b"hangs"]
 
 
+@pytest.mark.parametrize("ordering", ["key", "none"])
+async def test_the_slot_of_a_hanging_call_does_not_count_as_free(client, test, start, ordering):
+    await start(lambda it: {b"hangs": 600, b"0": 4, b"1": 7}[it.key], ordering=ordering, concurrency=2)
+    await test.publish("t", b"hangs", "hangs")
+    await test.advance(LONGEST + 2)
+    await publish_at_once(client, 2, keys=2)
+    await test.advance(3 * LONGEST)
+    assert [letter.value for letter in test.dead_letters("dead")] == [b"hangs"]
+
+
+async def test_a_repeated_ack_from_before_a_seek_does_not_extend_other_leases(client, test, start):
+    await start(None, ordering="key", workers=0)
+    await publish_at_once(client, 2, keys=2)
+    first, _ = await client.receive("g", 2)
+    await client.seek_group("g", to="earliest")
+    for _ in range(2 * LONGEST):
+        await client.settle([first.token])
+        await test.advance(1)
+    assert (await client.group("g")).redeliveries["max_lease"] == 1
+
+
+async def test_a_worker_logs_a_batch_whose_halves_together_exceed_the_limit(client, test, start, caplog):
+    async def handle(records: list[Record]) -> None:
+        await test.clock.sleep(0.4 * LONGEST)
+        raise ValueError
+
+    await start(None, ordering="none", workers=0)
+    caplog.set_level(logging.WARNING, "holdfast")
+    await publish_at_once(client, 8, keys=8)
+    test.include(subscriber("t", group="g", ordering="none", batch=8)(handle))
+    await test.advance(1.5 * LONGEST)
+    assert "exceeds the group's max_lease" in caplog.text
+
+
 async def test_a_repeated_ack_does_not_excuse_a_record_that_is_held_too_long(client, test, start):
     await start(None, ordering="none", workers=0)
     await publish_at_once(client, 2, keys=2)

@@ -279,7 +279,9 @@ class MemberAdmission:
                 through = session.holder.ages.over(now, longest / 1_000)
                 if through is not None:
                     blamed = blame.for_overrun(state, session, _TOO_LONG.format(longest))
+                    held = session.holder.in_flight
                     self.take_back(session, now, Cause.MAX_LEASE, blamed, through=through)
+                    session.holder.has_overrun |= session.holder.in_flight < held
 
     def next_time(self) -> float | None:
         """Return the time at which ``tick`` next has work, or None."""

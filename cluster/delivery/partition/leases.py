@@ -63,6 +63,10 @@ class Holder:
     lease: int = 0
     #: The value of ``lease`` at the last seek that took records from the member, or 0.
     lease_at_seek: int = 0
+    #: At most this many outcomes from before a seek can still come.
+    voided: int = 0
+    #: The member has exceeded ``max_lease``. That call may still run, so its number of free slots is unknown.
+    has_overrun: bool = False
     #: The index of the flow at which the next fetch begins.
     turn: int = 0
     #: The member is handling a suspect, and gets no other record.
@@ -102,8 +106,10 @@ class Holder:
             held_before: the value of ``in_flight`` before the outcome was applied.
         """
         was_leased = self.in_flight < held_before
-        if not (was_leased or self.predates_seek(lease)):
-            return
+        if not was_leased:
+            if not (self.voided and self.predates_seek(lease)):
+                return
+            self.voided -= 1
         self.handouts.restart(lease, now)
         self.ages.restart(lease, now, self._turns, was_leased=was_leased)
         if self.beside is not None:
@@ -112,7 +118,9 @@ class Holder:
     def note_lease(self, lease: int, now: float, longest: float, owned: int) -> None:
         """Begin to time a lease whose records are in flight, against ``longest`` seconds."""
         self.owned, held = owned, self.in_flight
-        is_prefetch = held + self.held_beside > self.share.calls or (owned > 0 and held > 1)
+        has_overrun = self.has_overrun or (self.beside is not None and self.beside.has_overrun)
+        slots = 1 if has_overrun else self.share.calls
+        is_prefetch = held + self.held_beside > slots or (owned > 0 and held > 1)
         self.ages.note(lease, now, longest, self._turns if is_prefetch and not self.settles_whole else None)
 
     @property

@@ -327,8 +327,7 @@ class RunnerCore:
             if call.state is not _COMMITTING:
                 self._warn_of_overrun(call, now, out)
         if self.policy.max_lease:
-            calls = (*self.calls, *(self.beside.calls if self.beside else ()))
-            self._give_back_blocked(calls, now - self.policy.max_lease / 2, out)
+            self._give_back_blocked(self._calls_in_slots(), now - self.policy.max_lease / 2, out)
         if self._prefetch is not None and self._may_have_surplus and self._working:
             self._give_back_surplus(self._prefetch, now, out)
         if self._flow_control.tick(now, out):
@@ -502,6 +501,9 @@ class RunnerCore:
         flows = self._phase is _RUNNING and self._flow_control.flows and self.room > 0
         return self._queues.take_batch(size, self._options.max_wait if flows else -math.inf, now)
 
+    def _calls_in_slots(self) -> tuple[Call, ...]:
+        return (*self.calls, *(self.beside.calls if self.beside else ()))
+
     def _end_work(self, call: Call) -> None:
         self._working -= len(call.batch)
         if self._lost_at_work:
@@ -595,7 +597,7 @@ class RunnerCore:
         self._release([job for job in call.batch if job.state is JobState.LEAVING], out)
         back = [job for job in call.batch if job.state is OPEN and self._holds(job.record)]
         for job in back if in_halves else ():
-            job.most = (len(back) + 1) // 2
+            job.most, job.first_began = (len(back) + 1) // 2, call.first_began
         self._queues.put_back(call.batch, back)
 
     def _conclude(
@@ -672,9 +674,9 @@ class RunnerCore:
 
     def _warn_of_overrun(self, call: Call, now: float, out: list[Decision]) -> None:
         """Warn once of a call beyond ``max_lease``, because brokers take its records back without a word."""
-        if not call.has_overrun and 0 < self.policy.max_lease <= now - call.began:
+        if not call.has_overrun and 0 < self.policy.max_lease <= (seconds := now - call.first_began):
             call.has_overrun = True
-            out.append(Warn(self._overrun(call, now - call.began), tuple(job.record for job in call.batch)))
+            out.append(Warn(self._overrun(call, seconds), tuple(job.record for job in call.batch)))
 
     def _overrun(self, call: Call, seconds: float) -> str:
         return (
@@ -720,14 +722,13 @@ class RunnerCore:
         record for a running one, and charge it an attempt. A record whose own call still runs stays,
         because that call may hang, and the record must then use up its attempts.
         """
-        long = [call for call in calls if call.began < moment]
-        if not long or self._keeps or self._lingers or self.is_held:
+        if all(call.began >= moment for call in calls) or self._keeps or self._lingers or self.is_held:
             return
 
-        running = [call for call in long if call in self.calls or (self.beside and call in self.beside.calls)]
+        running = {job.record[:3] for call in self._calls_in_slots() for job in call.batch}
 
         def is_blameless(job: Job) -> bool:
-            return not any(job.record[:3] in call.jobs_by_place for call in running)
+            return job.record[:3] not in running
 
         if any(job.since < moment and is_blameless(job) for job in self._queues):
             self._release(sorted(self._queues.remove(is_blameless, None), key=lambda job: job.number), out)

@@ -68,6 +68,7 @@ class Job:
     """
 
     __slots__ = (
+        "first_began",
         "handler",
         "is_counted",
         "most",
@@ -94,6 +95,8 @@ class Job:
         self.state = OPEN
         #: The job's number in the order of arrival.
         self.number = 0
+        #: If the job is retried in a half of its batch, the whole batch began at this monotonic time.
+        self.first_began: float | None = None
         #: The outcome that the runner has decided on.
         self.verdict: Verdict | None = None
         #: The record is counted among the replayed records that an inbox has skipped.
@@ -134,6 +137,12 @@ class Call:
     def record(self) -> Record:
         """Return the call's record, or the first one of its batch."""
         return self.batch[0].record
+
+    @property
+    def first_began(self) -> float:
+        """Return the start of the call or of the batch that it is a half of, from which brokers count."""
+        first = self.batch[0].first_began
+        return self.began if first is None else first
 
     @cached_property
     def jobs_by_place(self) -> dict[tuple[str, int, int], Job]:
