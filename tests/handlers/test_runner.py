@@ -734,7 +734,7 @@ async def test_system_exit_in_a_handler_ends_the_run_and_releases_queued_records
 async def test_an_internal_error_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     connection = FakeConnection([record(1)])
     runner = Runner(decorate(lambda record: None), connection)
-    monkeypatch.setattr(runner._core, "deliver", lambda *_, **__: 1 / 0)
+    monkeypatch.setattr(type(runner._core), "deliver", lambda *_, **__: 1 / 0)
     with pytest.raises(Exception, match="the runner stopped unexpectedly: ZeroDivisionError"):
         await runner.run()
 

@@ -92,6 +92,44 @@ class RunnerCore:
         calls: the calls that have not ended, oldest first.
     """
 
+    # Slots make a quick handler several percent faster, because each call reads dozens of these attributes.
+    __slots__ = (
+        "_abandoned",
+        "_batch",
+        "_capacity",
+        "_choose",
+        "_flow_control",
+        "_holds",
+        "_hooked",
+        "_keeps",
+        "_last_abandoned_at",
+        "_lingers",
+        "_live",
+        "_lost_at_work",
+        "_may_have_surplus",
+        "_options",
+        "_ownership",
+        "_phase",
+        "_prefetch",
+        "_queues",
+        "_skips",
+        "_suspect",
+        "_threaded",
+        "_unreported",
+        "_verdicts",
+        "_working",
+        "awaits_leases",
+        "beside",
+        "calls",
+        "commit_seconds",
+        "commits_free_slots",
+        "goes_first",
+        "is_draining",
+        "is_held",
+        "policy",
+        "stop_at",
+    )
+
     beside: RunnerCore | None
 
     def __init__(
@@ -293,7 +331,7 @@ class RunnerCore:
         del self.calls[call]
         held_slot = self.commit_seconds.pop(call, None) is None
         seconds = now - call.since if held_slot else 0.0
-        if held_slot:
+        if self.policy.max_lease and held_slot:
             self._warn_of_overrun(call, now, out)
         if self._prefetch is not None:
             is_last = not self._queues.waiting and len(self.calls) <= self._abandoned
