@@ -69,6 +69,8 @@ FOUND = {
     "rate_limit=15/m on_replay=function fails hangs parked postponed start_replay retry_record",
     "repeats precede a record": "7110170066 ordering=none batch=30 retry=endless max_lease=30 "
     "fair_by=key tenant_concurrency=1 on_replay=function hangs start_replay seek_group=append_time",
+    "a retry overtakes during a replay": "43 ordering=none batch=30 retry=endless max_lease=30 "
+    "fair_by=key tenant_concurrency=1 on_replay=function hangs start_replay seek_group=append_time",
     "a new leader waits for nobody": "7110200077 semantics=at_most_once fails_slowly rejected parked "
     "deploy change_leader",
     "a replay takes a retry's rate": "7110080020 ordering=key concurrency=2 retry=endless fair_by=tenant "

@@ -254,7 +254,7 @@ class OneGroup:
         return list(self.flows.values())
 
     @property
-    def is_behind_turn(self) -> bool:
+    def waits_for_tenant_limit(self) -> bool:
         return False
 
     def flows_of(self, holder: Holder) -> list[Flow]:

@@ -64,8 +64,8 @@ class Delivering(Protocol):
         ...
 
     @property
-    def is_behind_turn(self) -> bool:
-        """Tell whether a tenant's records wait because another group that shares its limit has the turn."""
+    def waits_for_tenant_limit(self) -> bool:
+        """Tell whether a tenant's limit holds back some of the group's records."""
         ...
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:

@@ -113,9 +113,9 @@ class Sending:
         return [partition.flow for partition in self._state.partitions.busy.values()]
 
     @property
-    def is_behind_turn(self) -> bool:
+    def waits_for_tenant_limit(self) -> bool:
         limits = self._state.partitions.limits
-        return limits.limiter.is_behind_turn(limits.claimant)
+        return limits.limiter.is_waiting_for_any(limits.claimant)
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the busy flows that a member may be sent records of, except those being handed over."""
