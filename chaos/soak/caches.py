@@ -16,7 +16,7 @@ from holdfast.rpc.process import malloc
 from holdfast.rpc.telemetry import lag_gauges, prometheus
 
 _INTERVAL_S = 1.0
-_BY_NAME = (
+_SLOW_CACHES = (
     group_positions.reading_rules,
     settle._definition,
     lag_gauges._dead_letter_topic,
@@ -26,7 +26,7 @@ _BY_NAME = (
 
 def empty() -> None:
     """Forget the cached definitions and labels, and return each free page of the heap to the kernel."""
-    for cached in _BY_NAME:
+    for cached in _SLOW_CACHES:
         cached.cache_clear()
     malloc.give_back(excess_bytes=0, keep_bytes=0)
 
