@@ -242,7 +242,9 @@ class MemberAdmission:
             width = blamed.widths.get((partition.key, each.offset), 0)
             self._progress.charge(partition, each, blamed.cause, now, blamed.error, width)
             dying += blame.is_fatal(self.state, partition, each.offset, blamed.cause)
-        self._progress.count_returned(cause, held - session.holder.in_flight, now, dying)
+        returned = held - session.holder.in_flight
+        session.holder.has_overrun |= cause is Cause.MAX_LEASE and returned > 0
+        self._progress.count_returned(cause, returned, now, dying)
         if session.stored is not None:
             session.notify()  # Wake the member's receiver, which then rewrites the stored lease.
         self.state.rebalance_due |= bool(self.state.rebalance.draining)
@@ -279,9 +281,7 @@ class MemberAdmission:
                 through = session.holder.ages.over(now, longest / 1_000)
                 if through is not None:
                     blamed = blame.for_overrun(state, session, _TOO_LONG.format(longest))
-                    held = session.holder.in_flight
                     self.take_back(session, now, Cause.MAX_LEASE, blamed, through=through)
-                    session.holder.has_overrun |= session.holder.in_flight < held
 
     def next_time(self) -> float | None:
         """Return the time at which ``tick`` next has work, or None."""

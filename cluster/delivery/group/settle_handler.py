@@ -201,7 +201,8 @@ class SettleHandler(NamedTuple):
             for nack in nacks:
                 held = holder.in_flight
                 refusals += self._nack(nack, receipt)
-                # A release follows no call, unless a seek has kept the call's transaction from committing.
+                # A member releases records that it has not begun, so a release is not the end of a call.
+                # After a seek, it also releases the records of a call whose transaction was refused.
                 if nack.kind != bus_pb2.NACK_KIND_RELEASE or holder.predates_seek(nack.lease):
                     holder.note_outcome(nack.lease, self.now, held)
             for extension in extensions:

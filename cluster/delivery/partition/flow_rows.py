@@ -154,8 +154,7 @@ class FlowRows(ABC):
         self._extended.clear()
         self._releases.clear()
         for it in self.leases:
-            it.holder.lease_at_seek = it.holder.lease
-            it.holder.voided += it.end - it.first
+            it.holder.note_seek(it.end - it.first)
         self._void_leases()
         self._let_go = {offset for offset in self._let_go if self.leases.at(offset) is not None}
 

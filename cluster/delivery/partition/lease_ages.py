@@ -54,8 +54,8 @@ class Ages:
 
         Args:
             turns: how many outcomes the records behind that call may wait for from now on.
-            was_leased: False if the call's records had lost their lease in a seek. The leader then took
-                that call's slot for free, so even the records that seemed to begin at once have waited.
+            was_leased: False if the call's records had lost their lease in a seek. The leader then counted
+                that call's slot as empty, so even the records that seemed to begin at once have waited.
         """
         if not (lease or self._has_claims):
             lease = None  # An ack without a lease number must not hide a hanging call for ever.

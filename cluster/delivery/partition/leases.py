@@ -64,7 +64,7 @@ class Holder:
     #: The value of ``lease`` at the last seek that took records from the member, or 0.
     lease_at_seek: int = 0
     #: At most this many outcomes from before a seek can still come.
-    voided: int = 0
+    outcomes_before_seek: int = 0
     #: The member has exceeded ``max_lease``. That call may still run, so its number of free slots is unknown.
     has_overrun: bool = False
     #: The index of the flow at which the next fetch begins.
@@ -93,6 +93,11 @@ class Holder:
         """Tell whether the holder may be sent another record."""
         return self.credits > 0 and not self.load.full(self.in_flight)
 
+    def note_seek(self, records: int) -> None:
+        """Note that a seek has voided the leases of some records, whose calls may still run."""
+        self.lease_at_seek = self.lease
+        self.outcomes_before_seek += records
+
     def predates_seek(self, lease: int) -> bool:
         """Tell whether a lease began before the last seek that took records from the member."""
         return 0 < lease <= self.lease_at_seek
@@ -107,9 +112,9 @@ class Holder:
         """
         was_leased = self.in_flight < held_before
         if not was_leased:
-            if not (self.voided and self.predates_seek(lease)):
+            if not (self.outcomes_before_seek and self.predates_seek(lease)):
                 return
-            self.voided -= 1
+            self.outcomes_before_seek -= 1
         self.handouts.restart(lease, now)
         self.ages.restart(lease, now, self._turns, was_leased=was_leased)
         if self.beside is not None:
