@@ -99,7 +99,7 @@ async def test_live_and_replayed_records_do_not_fail_for_waiting_on_each_other(c
     assert Counter(record.replay for record in test.calls("g")) == {None: 14, "fix": 4}
 
 
-@pytest.mark.parametrize(("seconds", "seek_at"), [(7, 1), (2, 1)])
+@pytest.mark.parametrize("seconds", [7, 2])
 @pytest.mark.parametrize("to", ["earliest", "latest"])
 @pytest.mark.parametrize(
     ("value", "semantics"),
@@ -109,12 +109,12 @@ async def test_live_and_replayed_records_do_not_fail_for_waiting_on_each_other(c
     ("ordering", "has_keys"), [("partition", True), ("key", True), ("key", False), ("none", False)]
 )
 async def test_no_call_fails_for_its_wait_behind_the_prefetch_from_before_a_seek(
-    client, test, start, ordering, has_keys, value, semantics, to, seconds, seek_at
+    client, test, start, ordering, has_keys, value, semantics, to, seconds
 ):
     await start(lambda _: seconds, ordering=ordering, semantics=semantics, prefetch=120)
     for number in range(20 // seconds + 1):
         await test.publish("t", value, str(number) if has_keys else None)
-    await test.advance(seek_at)
+    await test.advance(1)
     await client.seek_group("g", to=to)
     await test.publish("t", b"later")
     await test.advance(100)
@@ -165,6 +165,27 @@ async def test_a_worker_logs_a_batch_whose_halves_together_exceed_the_limit(clie
     test.include(subscriber("t", group="g", ordering="none", batch=8)(handle))
     await test.advance(1.5 * LONGEST)
     assert "exceeds the group's max_lease" in caplog.text
+
+
+@pytest.mark.parametrize("size", [2, 3, 4])
+@pytest.mark.parametrize("seconds", [3, 4, 4.5])
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+async def test_no_record_fails_for_its_wait_behind_the_halves_of_a_batch(
+    client, test, start, ordering, seconds, size
+):
+    async def handle(records: list[Record]) -> None:
+        await test.clock.sleep(seconds)
+        if any(record.value != b"later" for record in records):
+            raise ValueError
+
+    await start(None, ordering=ordering, workers=0)
+    await publish_at_once(client, size, keys=size)
+    test.include(subscriber("t", group="g", ordering=ordering, batch=size)(handle))
+    for _ in range(2 * LONGEST):
+        await test.advance(1.5)
+        await test.publish("t", b"later")
+    await test.advance(10 * LONGEST)
+    assert b"later" not in [letter.value for letter in test.dead_letters("dead")]
 
 
 async def test_a_repeated_ack_does_not_excuse_a_record_that_is_held_too_long(client, test, start):

@@ -753,20 +753,24 @@ class RunnerCore:
         """Release the records behind a call without an outcome, because brokers count their wait as work."""
         self._give_back_blocked([ended], now - self.policy.max_lease * _NEGLIGIBLE_WAIT, out)
 
-    def _give_back_blocked(self, calls: Iterable[Call], moment: float, out: list[Decision]) -> None:
+    def _give_back_blocked(self, calls: Sequence[Call], moment: float, out: list[Decision]) -> None:
         """Release the waiting records, if one has waited behind one of the calls since before ``moment``.
 
         Brokers do not know that a call still runs after ``max_lease`` or a seek. They would take the next
         record for a running one, and charge it an attempt. A record whose own call still runs stays,
         because that call may hang, and the record must then use up its attempts.
         """
-        if all(call.began >= moment for call in calls) or self._keeps or self._lingers or self.is_held:
+        if not self._queues.waiting or all(call.first_began >= moment for call in calls):
+            return
+        if self._keeps or self._lingers or self.is_held:
             return
 
         running = {job.record[:3] for call in self._calls_in_slots() for job in call.batch}
+        # Halves that only wait for each other stay, or their batch would come back whole and fail again.
+        keeps_halves = all(call.began >= moment for call in calls)
 
         def is_blameless(job: Job) -> bool:
-            return job.record[:3] not in running
+            return job.record[:3] not in running and not (keeps_halves and job.first_began is not None)
 
         if any(job.since < moment and is_blameless(job) for job in self._queues):
             self._release(sorted(self._queues.remove(is_blameless, None), key=lambda job: job.number), out)
