@@ -216,7 +216,12 @@ class FairFlow(KeyedFlow):
 
     def retry_due_us(self, stamp_us: int) -> int:
         first = next((tenant.again[0] for tenant in self.due.turns if tenant.again), None)
-        return super().retry_due_us(stamp_us) if first is None else min(self.due_us(first), stamp_us)
+        if first is None:
+            return super().retry_due_us(stamp_us)
+        # An entry that is no longer due is stale, and hides the retries behind it. Only a fetch removes it,
+        # so this flow must go first.
+        due_us = self.due_us(first)
+        return due_us if due_us <= stamp_us else 0
 
     def may_retry(self, offset: int, holder: Holder, stamp_us: int) -> bool:
         row = self.retrying.get(offset)
