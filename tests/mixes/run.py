@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 import random
+from collections import Counter
 from dataclasses import fields
 from datetime import timedelta
 
@@ -136,9 +137,16 @@ class _Scenes:
         history, now = self._history, self._bus.clock.time()
         since = now - _BUSY_SECONDS
         calls = {it.call: it for it in history.handlings if it.ended > since and not it.is_replayed}.values()
-        seconds = sum(min(it.ended, now) - max(it.began, since) for it in calls)
+        seconds = Counter()
+        for it in calls:
+            seconds[it.worker] += min(it.ended, now) - max(it.began, since)
+        half = self._mix.get("concurrency", 1) * _BUSY_SECONDS / 2
+        is_busy = seconds.total() > half * self._mix.get("workers", 1)
+        if not self._mix.has("ordering=key", "ordering=none"):
+            # A partition has one owner, so idle workers cannot take over its replayed records.
+            is_busy |= any(each > half for each in seconds.values())
         crashes = sum(at > since for at in history.times_of("crash"))
-        return seconds > self._slots * _BUSY_SECONDS / 2 or crashes > most_crashes(self._mix, 3)
+        return is_busy or crashes > most_crashes(self._mix, 3)
 
     # -- scenes -------------------------------------------------------------
 

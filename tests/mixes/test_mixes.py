@@ -74,6 +74,8 @@ FOUND = {
     "a stale entry hides retries": "7120040064 ordering=key payload retry=endless dead_letter fair_by=tenant "
     "on_replay=function replay.rate=0.125 flaky fails rejected parked unknown_type start_replay "
     "resume_replay dead_letter_record redrive_dead_letters discard_dead_letters deploy",
+    "a replay waits for a busy owner": "7120020083 retry=endless max_lease=30 on_replay=run workers=3 hangs "
+    "parked start_replay",
     "a new leader waits for nobody": "7110200077 semantics=at_most_once fails_slowly rejected parked "
     "deploy change_leader",
     "a replay takes a retry's rate": "7110080020 ordering=key concurrency=2 retry=endless fair_by=tenant "
