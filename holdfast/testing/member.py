@@ -213,7 +213,7 @@ class LocalRunner(Runner):
 
     def _begin(self, call: Call) -> None:
         # A call with an obstacle ends before it reaches the handler.
-        if all(self._member.obstacle(job.record) is None for job in call.batch):
+        if self._obstacle_of(call) is None:
             self._begun_records.extend(job.record for job in call.batch if not job.skip)
         super()._begin(call)
 

@@ -188,6 +188,20 @@ async def test_no_record_fails_for_its_wait_behind_the_halves_of_a_batch(
     assert b"later" not in [letter.value for letter in test.dead_letters("dead")]
 
 
+@pytest.mark.parametrize("ordering", ["key", "none"])
+async def test_the_halves_of_a_prefetched_batch_reach_their_bad_record(client, test, start, ordering):
+    async def handle(records: list[Record]) -> None:
+        await test.clock.sleep(0.3 * LONGEST)
+        if any(record.offset == 9 for record in records):
+            raise ValueError
+
+    await start(None, ordering=ordering, workers=0, attempts=3)
+    await publish_at_once(client, 500, keys=500)
+    test.include(subscriber("t", group="g", ordering=ordering, batch=8)(handle))
+    await test.advance(15 * LONGEST)
+    assert b"9" in [letter.key for letter in test.dead_letters("dead")]
+
+
 async def test_a_repeated_ack_does_not_excuse_a_record_that_is_held_too_long(client, test, start):
     await start(None, ordering="none", workers=0)
     await publish_at_once(client, 2, keys=2)
