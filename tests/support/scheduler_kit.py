@@ -253,8 +253,7 @@ class OneGroup:
     def busy_flows(self) -> list[Flow]:
         return list(self.flows.values())
 
-    @property
-    def waits_for_tenant_limit(self) -> bool:
+    def is_behind_rival(self, holder: Holder) -> bool:
         return False
 
     def flows_of(self, holder: Holder) -> list[Flow]:

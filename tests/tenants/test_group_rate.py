@@ -175,3 +175,25 @@ async def test_a_replay_says_that_the_limit_of_its_group_holds_it_back(client, t
     await client.start_replay("fix", "api", start="earliest")
     await test.advance(2.5)
     assert "waits for a limit of group api" in (await client.replay_info("fix")).reason
+
+
+@pytest.mark.slow
+async def test_an_idle_worker_begins_a_retry_while_a_replay_and_a_tenant_wait_for_their_rates(client, test):
+    async def work(record):
+        if record.key == b"bad":
+            await test.clock.sleep(50)
+            raise ValueError
+
+    await client.create_topic("jobs")
+    await publish(client, 8)
+    retry = Retry(attempts=None, initial=1, maximum=1)
+    limits = {"ordering": "none", "fair_by": "key", "tenant_rate": "2/m"}
+    calls = add_workers(test, 1, work, retry=retry, on_replay="run", **limits)
+    await test.advance(1)
+    await client.start_replay("fix", "api", start="earliest", rate="1/m")
+    for key in ["busy"] * 30 + ["bad"]:
+        await test.publish("jobs", b"", key)
+    await test.advance(300)
+    times = [time for time, record in calls if record.key == b"bad"]
+    assert len(times) > 4
+    assert max(gaps(times)) < 55

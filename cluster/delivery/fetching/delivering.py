@@ -63,9 +63,8 @@ class Delivering(Protocol):
         """Return the flows of all members; idle flows may be left out."""
         ...
 
-    @property
-    def waits_for_tenant_limit(self) -> bool:
-        """Tell whether a tenant's limit holds back some of the group's records."""
+    def is_behind_rival(self, holder: Holder) -> bool:
+        """Tell whether records wait for a tenant's turn or slot that a replay or its group may have now."""
         ...
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:

@@ -100,10 +100,9 @@ class Selection:
                 failing, min(share.owed(holder.in_flight, holder.credits), retries_first), flows
             )
         self._lease_first_attempts(flows)
-        if failing and share.debt and holder.beside is not None and self._group.waits_for_tenant_limit:
-            # The member's other stream may have the tenant's turn or slot, and free it at any moment. Retries
-            # that have had their share must not overtake the first attempt that waits for it.
-            holder.linger_until = holder.linger_until or draft.now + self._group.settings.credit_linger
+        if failing and share.debt and holder.linger_until is None and self._group.is_behind_rival(holder):
+            # Retries that have had their share must not overtake a first attempt that may soon be free.
+            holder.linger_until = draft.now + self._group.settings.credit_linger
         if failing and not draft.has_more and holder.linger_until is None and draft.looks_left > 0:
             # A delivery has only one part for each flow, so flows that are already packed wait for the next
             # delivery.

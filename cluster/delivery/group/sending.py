@@ -112,10 +112,12 @@ class Sending:
     def busy_flows(self) -> Sequence[Flow]:
         return [partition.flow for partition in self._state.partitions.busy.values()]
 
-    @property
-    def waits_for_tenant_limit(self) -> bool:
+    def is_behind_rival(self, holder: Holder) -> bool:
+        """Tell whether records wait for a tenant whose turn or slot the other side may have now."""
         limits = self._state.partitions.limits
-        return limits.limiter.is_waiting_for_any(limits.claimant)
+        if holder.held_beside:
+            return limits.limiter.is_waiting_for_any(limits.claimant)
+        return limits.limiter.is_behind_turn(limits.claimant)
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the busy flows that a member may be sent records of, except those being handed over."""

@@ -138,6 +138,10 @@ class Limiter:
         """Tell whether a claimant is queued for an account, and so will be resumed."""
         return claimant in self._waiting.get(account, ())
 
+    def is_behind_turn(self, claimant: Claimant) -> bool:
+        """Tell whether a claimant is queued for an account that is reserved for another claimant."""
+        return any(self.is_waiting(account, claimant) for account in self._turns)
+
     def is_waiting_for_any(self, claimant: Claimant) -> bool:
         """Tell whether a claimant is queued for at least one account."""
         return any(claimant in waiting for waiting in self._waiting.values())
