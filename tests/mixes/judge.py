@@ -89,13 +89,14 @@ def _outcomes(history, ending):
             )
 
 
-def _within_handovers(history, handlings, sent_times):
+def _within_handovers(history, handlings, first_sent):
     """Leave out a queue's at-most-once calls that a handover did not wait for: late, or cut off."""
     if not history.mix.has("semantics=at_most_once") or len({it.worker for it in handlings}) == 1:
         return handlings
 
     def is_awaited(it):
-        sent_at = sent_times[it]
+        # After a seek, the former owner may still work on an earlier delivery of the same record.
+        sent_at = first_sent[it.item, it.is_replayed]
         is_cut_off = any(sent_at < at < it.ended for at in history.times_of("change_leader"))
         return it.ended - sent_at <= _HANDOVER and not is_cut_off
 
@@ -106,10 +107,11 @@ def _order(history, ending):
     """Check that the records of a queue are handled one at a time and in order (promises 11 and 31)."""
     if _takes_records_back(history):
         return
-    seeks, sent_times = history.times_of("seek_group", "cancel_replay"), history.sent_times()
+    seeks = history.times_of("seek_group", "cancel_replay")
+    first_sent = {(it.item, it.is_replayed): it.at for it in reversed(history.deliveries)}
     in_order = (it for it in history.handlings if not it.item.is_moved)
     for queue in _by(lambda it: (it.is_replayed, history.queue_of(it.item)), in_order).values():
-        handlings = _within_handovers(history, queue, sent_times)
+        handlings = _within_handovers(history, queue, first_sent)
         for first, second in pairwise(handlings):
             is_apart = first.call == second.call or first.ended <= second.began
             is_cut_off = any(first.began <= at <= first.ended for at in seeks)

@@ -193,12 +193,15 @@ class _Scenes:
         await self._operator.set_limit(name, 1 if name == "tenant_concurrency" else "4/h")
         await bus.advance(4 * QUICK if name == "tenant_concurrency" else TIMEOUT)
         await self._operator.set_limit(name, self._mix.get(name))
-        sent, is_replayed = len(history.deliveries), name == "replay.rate"
+        sent, is_replayed, raised_at = len(history.deliveries), name == "replay.rate", bus.clock.time()
         waiting = set(self._unhandled(is_replayed=is_replayed)) - {
             it.item for it in history.deliveries if it.is_replayed == is_replayed
         }
         await bus.advance(1 + self._interval(is_replayed=is_replayed) + QUICK + self._mix.get("max_wait", 0))
         has_gone_on = len(history.deliveries) > sent
+        if is_replayed and self._mix.has("semantics=at_most_once"):
+            # Live records count as handled once they are sent, so a replayed one may still wait behind them.
+            has_gone_on |= any(not it.is_replayed and it.began > raised_at for it in history.handlings)
         history.require(has_gone_on or not waiting, f"changed limit: nothing came after {name} was raised")
 
     def _interval(self, *, is_replayed=False):

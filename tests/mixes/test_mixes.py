@@ -76,6 +76,12 @@ FOUND = {
     "resume_replay dead_letter_record redrive_dead_letters discard_dead_letters deploy",
     "a replay waits for a busy owner": "7120020083 retry=endless max_lease=30 on_replay=run workers=3 hangs "
     "parked start_replay",
+    "a call follows on_revoked": "7120100045 start=latest semantics=at_most_once ordering=partition "
+    "prefetch=120 on_assigned on_revoked workers=2 delete_group",
+    "two owners have one record": "7120050008 semantics=at_most_once prefetch=120 on_replay=run "
+    "seek_group=append_time deploy",
+    "a replay waits in the worker": "7120060079 semantics=at_most_once prefetch=120 on_replay=function "
+    "replay.rate=0.125 fails_in_replay start_replay",
     "a new leader waits for nobody": "7110200077 semantics=at_most_once fails_slowly rejected parked "
     "deploy change_leader",
     "a replay takes a retry's rate": "7110080020 ordering=key concurrency=2 retry=endless fair_by=tenant "
