@@ -324,6 +324,7 @@ class Loading:
         partition.flow.fence = row.fence
         partition.flow.reload(row.floor, row.chunks, row.retries, ())
         self._notifications.fetch_error = None  # A seek may have passed the unreadable records.
+        self.state.shared_limits.note_seek()
         if self.state.owned:
             # Call `give` only if partitions have owners, because it assigns a new alias (the number by which
             # members name the partition). In other groups, a busy key still awaits an ack with the old alias.

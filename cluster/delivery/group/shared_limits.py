@@ -31,3 +31,8 @@ class SharedLimits:
         self.tenants.advance(now)
         for wake in self.groups.values():
             wake()
+
+    def note_seek(self) -> None:
+        """Wake the replay's streams that wait for a slot, because a seek ends leases without any message."""
+        while self.awaits_slot:
+            self.awaits_slot.popitem()[1].notify()
