@@ -184,3 +184,20 @@ async def test_whatever_happens_every_record_is_handled_or_a_dead_letter(seed: i
         assert not set(found) & bad
         if once:
             assert not set(found) & letters
+
+
+@pytest.mark.parametrize("ordering", ["partition", "none"])
+async def test_an_at_most_once_batch_loses_only_the_payloads_that_do_not_parse(ordering: Any) -> None:
+    done: list[int] = []
+
+    @subscriber("orders", group="billing", ordering=ordering, batch=8, semantics="at_most_once")
+    def bill(orders: list[dict[str, int]]) -> None:
+        done.extend(order["id"] for order in orders)
+
+    async with TestBus() as bus:
+        bus.create_topic("orders", partitions=1)
+        for n in range(8):
+            await bus.publish("orders", b"{" if n % 4 == 1 else {"id": n}, key=f"k{n}")
+        bus.include(bill)
+        await bus.settle()
+    assert done == [0, 2, 3, 4, 6, 7]
