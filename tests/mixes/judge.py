@@ -58,6 +58,13 @@ def _has_slow_halves(history):
     return history.mix.has("batch") and history.mix.has("hangs", "fails_slowly")
 
 
+def _abandons_prefetch(history):
+    """Tell whether a shutdown or a handover may have timed out while at-most-once records still waited."""
+    has_hooks = history.mix.has("on_assigned", "on_revoked")
+    moves = history.times_of("deploy") or (has_hooks and history.mix.has("workers"))
+    return moves and any(it.ended - at >= _HANDOVER for it, at in history.sent_times().items())
+
+
 def _outcomes(history, ending):
     """Check that each record has one outcome (promises 7 and 12), and that no other record was delivered."""
     require, mix = history.require, history.mix
@@ -68,6 +75,7 @@ def _outcomes(history, ending):
     called = {it.item for it in history.handlings if not it.is_replayed}
     repeats = history.rewinds
     may_repeat = repeats or history.times_of(*_KILLS) or _takes_records_back(history)
+    may_lose = repeats or history.times_of(*_KILLS, "change_leader") or _abandons_prefetch(history)
     for item in history.items:
         if not item.is_wanted or item.kind in UNFIT:
             require(item not in called, f"selection: the handler got {item}")
@@ -79,7 +87,7 @@ def _outcomes(history, ending):
             calls = Counter(it.outcome for it in history.handlings if it.item is item and not it.is_replayed)
             is_once = sum(it.item is item and not it.is_replayed for it in history.deliveries) <= 1
             require(is_once or repeats, f"at most once: {item} came again")
-            may_be_lost = repeats or history.times_of(*_KILLS, "change_leader") or item.kind in UNFIT
+            may_be_lost = may_lose or item.kind in UNFIT
             require(calls or may_be_lost or item.is_given_up or not item.is_wanted, f"loss: {item}")
         elif item.is_wanted and item.kind not in UNFIT:
             require(handled[item] or letters[item] or item.is_given_up, f"loss: {item}")

@@ -84,6 +84,7 @@ FOUND = {
     "replay.rate=0.125 fails_in_replay start_replay",
     "a seek frees a replay's slot": "7120250025 max_lease=30 on_replay=function start_replay "
     "seek_group=latest change_leader",
+    "a shutdown outlasts its grace": "7120160001 semantics=at_most_once prefetch=120 on_replay=run deploy",
     "a new leader waits for nobody": "7110200077 semantics=at_most_once fails_slowly rejected parked "
     "deploy change_leader",
     "a replay takes a retry's rate": "7110080020 ordering=key concurrency=2 retry=endless fair_by=tenant "
