@@ -58,8 +58,10 @@ def _has_slow_halves(history):
     return history.mix.has("batch") and history.mix.has("hangs", "fails_slowly")
 
 
-def _abandons_prefetch(history):
-    """Tell whether a shutdown or a handover may have timed out while at-most-once records still waited."""
+def _may_lose_prefetch(history):
+    """Tell whether at-most-once records may be lost by a fault, or by a shutdown or handover's timeout."""
+    if history.times_of(*_KILLS, "change_leader"):
+        return True
     has_hooks = history.mix.has("on_assigned", "on_revoked")
     moves = history.times_of("deploy") or (has_hooks and history.mix.has("workers"))
     return moves and any(it.ended - at >= _HANDOVER for it, at in history.sent_times().items())
@@ -75,7 +77,7 @@ def _outcomes(history, ending):
     called = {it.item for it in history.handlings if not it.is_replayed}
     repeats = history.rewinds
     may_repeat = repeats or history.times_of(*_KILLS) or _takes_records_back(history)
-    may_lose = repeats or history.times_of(*_KILLS, "change_leader") or _abandons_prefetch(history)
+    may_lose = repeats or _may_lose_prefetch(history)
     for item in history.items:
         if not item.is_wanted or item.kind in UNFIT:
             require(item not in called, f"selection: the handler got {item}")
@@ -174,7 +176,7 @@ def _replay(history, ending):
     history.require(replayed <= covered, f"replay: it delivered {replayed - covered}")
     if (info := ending.replay) is None:
         return
-    if not (history.mix.has("semantics=at_most_once") and history.times_of(*_KILLS, "change_leader")):
+    if not (history.mix.has("semantics=at_most_once") and _may_lose_prefetch(history)):
         left = {it for it in covered - replayed if not it.is_given_up}
         history.require(not left, f"replay: it left out {left}")
     history.require(info.done + info.missed == info.total, f"replay: the counts differ in {info}")
