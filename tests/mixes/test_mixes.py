@@ -85,6 +85,8 @@ FOUND = {
     "a seek frees a replay's slot": "7120250025 max_lease=30 on_replay=function start_replay "
     "seek_group=latest change_leader",
     "a shutdown outlasts its grace": "7120160001 semantics=at_most_once prefetch=120 on_replay=run deploy",
+    "other partitions take a tenant's rate": "7120380078 ordering=none concurrency=2 payload retry=endless "
+    "fair_by=tenant tenant_rate=10/m on_replay=run keyless fails parked undecodable start_replay",
     "a new leader waits for nobody": "7110200077 semantics=at_most_once fails_slowly rejected parked "
     "deploy change_leader",
     "a replay takes a retry's rate": "7110080020 ordering=key concurrency=2 retry=endless fair_by=tenant "

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
 
 from holdfast.cluster.delivery.log.batch_cache import Columns, TenantColumn
 from holdfast.cluster.delivery.log.keys import NOBODY, PartitionKey, tenant_of_queue
@@ -35,6 +36,9 @@ MOST_DEFERRED = 50_000
 
 #: Finding a record's tenant costs as much as passing over this many records.
 _TENANT_LOOKS = 4
+
+#: A fetch looks at this many of a partition's tenants to find its oldest due retry.
+_COMPARED_TENANTS = 16
 
 #: This describes a record that may be delivered: its offset, its batch and its queue id.
 _Next = tuple[int, Columns, int]
@@ -215,13 +219,13 @@ class FairFlow(KeyedFlow):
             self.tenants.add_queue(tenant_of_queue(queue_id), queue_id)
 
     def retry_due_us(self, stamp_us: int) -> int:
-        first = next((tenant.again[0] for tenant in self.due.turns if tenant.again), None)
-        if first is None:
+        # Later tenants count too, or other partitions could always use up their rates first.
+        firsts = islice((tenant.again[0] for tenant in self.due.turns if tenant.again), _COMPARED_TENANTS)
+        if not (dues := [self.due_us(first) for first in firsts]):
             return super().retry_due_us(stamp_us)
         # An entry that is no longer due is stale, and hides the retries behind it. Only a fetch removes it,
         # so this flow must go first.
-        due_us = self.due_us(first)
-        return due_us if due_us <= stamp_us else 0
+        return min(dues) if max(dues) <= stamp_us else 0
 
     def may_retry(self, offset: int, holder: Holder, stamp_us: int) -> bool:
         row = self.retrying.get(offset)
