@@ -12,7 +12,7 @@ from holdfast import ReplayInfo
 from holdfast.cluster.delivery.settings import DeliverySettings
 
 from .history import UNFIT, Item
-from .table import BACKOFF, QUICK, TIMEOUT
+from .table import BACKOFF, GRACE, QUICK, TIMEOUT
 
 #: A test bus may run a step this many seconds early or late.
 _MOMENT = 0.02
@@ -63,8 +63,14 @@ def _may_lose_prefetch(history):
     if history.times_of(*_KILLS, "change_leader"):
         return True
     has_hooks = history.mix.has("on_assigned", "on_revoked")
-    moves = history.times_of("deploy") or (has_hooks and history.mix.has("workers"))
-    return moves and any(it.ended - at >= _HANDOVER for it, at in history.sent_times().items())
+    # Without hooks, a worker keeps its records through a handover, and only its grace can end them.
+    limit = _HANDOVER if has_hooks else GRACE
+    moves = [*history.times_of("deploy")]
+    if has_hooks and history.mix.has("workers"):
+        # A worker that joins with the others can find its partitions already delivered to the first one.
+        moves += [it.at for it in history.deliveries[:1]]
+    sent_times = history.sent_times()
+    return any(sent_times[it] <= at <= it.ended - limit + _MOMENT for at in moves for it in sent_times)
 
 
 def _outcomes(history, ending):

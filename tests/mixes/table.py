@@ -11,6 +11,8 @@ from holdfast import Breaker, Retry
 
 #: These are seconds: of a healthy call, until a call times out, and between two looks at timeouts.
 QUICK, TIMEOUT, SWEEP = 1.0, 20.0, 5.0
+#: A worker that is stopped may finish its work for this many seconds.
+GRACE = 3 * TIMEOUT
 #: A retry waits at least this many seconds, and a killed worker is back after that many.
 BACKOFF, RESTART = 2.0, 10.0
 

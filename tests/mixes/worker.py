@@ -11,7 +11,7 @@ from typing import Literal
 from holdfast import Outcome, ParkRecord, Record, RejectRecord, RetryLater, Transaction, subscriber
 
 from .history import Handling
-from .table import BACKOFF, LIMITS, OPTIONS, QUICK, RESTART, TIMEOUT
+from .table import BACKOFF, GRACE, LIMITS, OPTIONS, QUICK, RESTART, TIMEOUT
 
 GROUP, DEAD, RESULTS = "g", "dead", "results"
 #: Only a group's definition has these options, or the mix uses them for something else.
@@ -91,7 +91,7 @@ class Worker:
 
     def stop(self):
         self._workers.remove(self)
-        self._bus.stop(self.name, grace=3 * TIMEOUT)
+        self._bus.stop(self.name, grace=GRACE)
 
     def kill(self, cause):
         if self in self._workers:
