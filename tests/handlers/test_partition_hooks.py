@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+from itertools import count
 from typing import Any
 
 import pytest
 
 from holdfast import Record, Retry, Transaction, subscriber
+from holdfast.records import partition_for
 from holdfast.testing import TestBus
 
 
@@ -197,3 +200,34 @@ async def test_on_assigned_restores_in_memory_totals_after_each_rebalance() -> N
         last = {record.partition: int(record.value) for record in bus.records("totals")}
         assert last == expected
         assert len(bus.records("totals")) == 60
+
+
+@pytest.mark.parametrize("prefetch", [None, 10])
+async def test_a_withdrawn_handover_loses_no_at_most_once_record(prefetch: int | None) -> None:
+    done: list[int] = []
+    owned: set[tuple[str, int]] = set()
+
+    async def handle(record: Record) -> None:
+        assert (record.topic, record.partition) in owned
+        await bus.clock.sleep(0.5)
+        done.append(record.offset)
+
+    async def load(partitions: list[tuple[str, int]]) -> None:
+        owned.update(partitions)
+
+    async def forget(partitions: list[tuple[str, int]]) -> None:
+        owned.difference_update(partitions)
+
+    declare = partial(subscriber, "orders", group="billing", semantics="at_most_once", prefetch=prefetch)
+    async with TestBus() as bus:
+        bus.create_topic("orders", partitions=2)
+        key = next(key for key in map(str, count()) if partition_for(key.encode(), 2) == 1)
+        for _ in range(120):
+            await bus.publish("orders", b"x", key=key)
+        bus.include(declare(on_assigned=load, on_revoked=forget)(handle))
+        await bus.advance(5)
+        other = bus.include(declare()(handle))
+        await bus.advance(0.1)
+        bus.stop(other)
+        await bus.advance(100)
+    assert done == list(range(120))

@@ -431,14 +431,10 @@ class RunnerCore:
         """Take a new assignment: this member's partitions, each with its fence."""
         out: list[Decision] = []
         taken_away = [] if self._ownership is None else self._ownership.assigned(fences, out)
-        # Only at-most-once records can still be queued here. All others were already reported as lost.
-        self._drop_revoked(taken_away, out)
-        return out
-
-    def _drop_revoked(self, partitions: Iterable[PartitionId], out: list[Decision]) -> None:
-        """Give up the waiting records of revoked partitions, if they would run after ``on_revoked``."""
-        for partition_id in partitions if self._hooked else ():
+        for partition_id in taken_away if self._hooked else ():
+            # Only at-most-once records can still be queued here. All others were already reported as lost.
             self._release(self._queues.remove_partition(partition_id), out)
+        return out
 
     def opened(self, partitions: Iterable[PartitionId], now: float) -> list[Decision]:
         """Begin the waiting records of partitions whose ``on_assigned`` has returned."""
@@ -557,13 +553,13 @@ class RunnerCore:
     def _part(self, ownership: PartitionOwnership, now: float, out: list[Decision]) -> None:
         """Let go of the revoked partitions that are idle or overdue."""
         gone = ownership.part(self._busy_partitions, now, out)
-        if self._keeps:
-            self._drop_revoked(gone, out)
+        if self._keeps and not self._hooked:
             return
-        # A record that is still queued arrived after the revocation, which means that the broker left the
-        # partition with this member after all. Queue it again, to run after a new call of ``on_assigned``.
+        # If a record is still queued, the broker may have left the partition with this member after all.
+        # Queue it again, to run after a new call of ``on_assigned``, unless a new assignment drops it.
         for partition_id in gone:
             for job in sorted(self._queues.remove_partition(partition_id), key=lambda job: job.record.offset):
+                ownership.parted(partition_id)  # The handover is over, so its deadline must not return.
                 ownership.accepts(partition_id, out)
                 self._queues.add(job)
 
