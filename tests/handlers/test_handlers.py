@@ -583,3 +583,24 @@ async def test_whatever_happens_every_record_is_handled_or_a_dead_letter(
             assert {record.value for record in bus.records("done")} | dead == set(published)
         assert {record.value for record in bus.calls("g")} == set(published)
         assert sorted(record.value for record in bus.records("copied")) == sorted(published)
+
+
+@pytest.mark.parametrize("ordering", ["partition", "none"])
+async def test_a_crash_loses_at_most_twice_the_prefetch_of_an_at_most_once_worker(ordering: Any) -> None:
+    done: list[int] = []
+
+    @subscriber("t", group="g", semantics="at_most_once", ordering=ordering, prefetch=8)
+    async def handle(record: Record) -> None:
+        await bus.clock.sleep(1)
+        done.append(record.offset)
+
+    async with TestBus() as bus:
+        bus.create_topic("t", partitions=1)
+        for _ in range(40):
+            await bus.publish("t", b"x")
+        worker = bus.include(handle)
+        await bus.advance(3.5)
+        bus.kill(worker)
+        bus.include(handle)
+        await bus.advance(100)
+    assert 40 - 2 * 8 <= len(done) < 40
