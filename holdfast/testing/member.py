@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from holdfast.client.consuming.link import Link
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.calls import SideCall
 from holdfast.client.handlers.invoking import Apart
-from holdfast.client.handlers.job import Call
+from holdfast.client.handlers.job import Call, NotBegun
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.subscriber import Handler
 from holdfast.client.model.events import Disconnected
@@ -213,7 +214,8 @@ class LocalRunner(Runner):
 
     def _begin(self, call: Call) -> None:
         # A call with an obstacle ends before it reaches the handler.
-        if self._obstacle_of(call) is None:
+        with suppress(NotBegun):
+            self._check(call)
             self._begun_records.extend(job.record for job in call.batch if not job.skip)
         super()._begin(call)
 

@@ -101,7 +101,7 @@ class FakeConnection:
     def may_begin(self) -> bool:
         return True
 
-    def obstacle(self, record: Record, *, has_begun: bool = False) -> Obstacle | None:
+    def obstacle(self, record: Record) -> Obstacle | None:
         return None if self.may_begin() else Obstacle.UNCONFIRMED
 
     def holds(self, record: Record) -> bool:

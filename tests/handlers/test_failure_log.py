@@ -352,7 +352,7 @@ async def test_a_record_that_is_taken_away_just_before_its_call_is_not_begun(sta
     connection = FakeConnection([record(5), record(6)])
     runner = await start(decorate(handle), connection)
     await eventually(lambda: runner.busy, interval=0)
-    connection.obstacle = lambda record, **_: Obstacle.LOST if record.offset == 5 else None
+    connection.obstacle = lambda record: Obstacle.LOST if record.offset == 5 else None
     runner.on_event(Lost("orders", 0, 5))
     await connection.until(1)
     assert begun == [6]

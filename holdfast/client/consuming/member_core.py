@@ -166,14 +166,10 @@ class MemberCore:
         """Name the object that delivered records show as their ``subscription``."""
         self._subscription = subscription
 
-    def obstacle(self, record: Record, *, has_begun: bool = False) -> Obstacle | None:
+    def obstacle(self, record: Record) -> Obstacle | None:
         """Return why work on a record may not begin now, or None if it may. Any thread may ask.
 
         Every method that takes a record calls this, and so does code that queues taken records.
-
-        Args:
-            has_begun: the record belongs to a half of a failed batch. It is never overdue, because the batch
-                would come back whole, and fail again without losing an attempt.
         """
         if not self.leases.is_valid():
             return UNCONFIRMED
@@ -182,10 +178,11 @@ class MemberCore:
         may_be_lost = records.lost_at and records.number_of(record, None) <= records.lost_at
         if may_be_lost and not records.holds(record):
             return Obstacle.LOST
-        if view.max_lease_ms and not has_begun and self.is_overdue(record):
-            return Obstacle.OVERDUE
         if view.is_ordered_by_key and is_behind_break(record):
             return Obstacle.OUT_OF_ORDER
+        # This check comes last, because a handler ignores it for the halves of a batch.
+        if view.max_lease_ms and self.is_overdue(record):
+            return Obstacle.OVERDUE
         return None
 
     def is_overdue(self, record: Record) -> bool:
