@@ -231,6 +231,27 @@ def test_the_late_marker_of_an_earlier_attempt_does_not_stop_the_archive(cluster
     assert cluster.archived() == VALUES
 
 
+def test_a_late_marker_and_a_late_torn_copy_do_not_stop_the_archive(cluster):
+    cluster.at_leader(cluster.leader[Archive].prepare("/archive"))
+    late = cluster.bucket.objects.pop(MARKER)
+    cluster.begin()
+    cluster.bucket.objects |= {name: late[:5] for name in cluster.bucket.objects if name.startswith(MARKER)}
+    cluster.bucket.objects[MARKER] = late
+    assert cluster.archived() == VALUES
+
+
+def test_a_location_that_loses_the_markers_copy_is_not_set(cluster, monkeypatch):
+    write = cluster.bucket.write
+
+    async def write_only_marker(name, data):
+        if not name.startswith(f"{MARKER}."):
+            await write(name, data)
+
+    monkeypatch.setattr(cluster.bucket, "write", write_only_marker)
+    with pytest.raises(FailedPreconditionError, match="has not kept the file"):
+        cluster.set()
+
+
 def test_the_archive_moves_only_to_a_complete_copy(cluster):
     cluster.begin()
     cluster.archived()

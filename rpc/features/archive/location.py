@@ -132,6 +132,8 @@ class Location:
         token = token or ownership.new_token(history, self._clock.wall_us())
         for name in (MARKER, ownership.marker_copy(token)):
             await bucket.write(name, ownership.encode_marker(token))
+        if not await _has_copy(bucket, token):
+            raise UnavailableError(f"{url} has not kept the file {ownership.marker_copy(token)}")
         return token
 
     async def _is_gone(self) -> bool:
@@ -170,11 +172,18 @@ async def _read_token(bucket: Bucket, expected: str) -> str:
     token = ""
     with suppress(MissingObjectError):
         token = ownership.decode_marker(await bucket.read(MARKER))
-        # A late write from an earlier attempt to set the location may have overwritten the marker. In that
-        # case, read the marker's copy, whose name contains the expected token.
-        if token != expected and ownership.is_same_owner(token, expected):
-            token = ownership.decode_marker(await bucket.read(ownership.marker_copy(expected)))
-    return token
+    # A late write from an earlier attempt to set the location may have overwritten the marker.
+    may_be_overwritten = token and token != expected and ownership.is_same_owner(token, expected)
+    return expected if may_be_overwritten and await _has_copy(bucket, expected) else token
+
+
+async def _has_copy(bucket: Bucket, token: str) -> bool:
+    """Tell whether a marker's copy exists. Its name has the token, so even a torn copy is proof."""
+    try:
+        await bucket.read(ownership.marker_copy(token))
+    except MissingObjectError:
+        return False
+    return True
 
 
 def _checked_url(given: str) -> str:
