@@ -228,7 +228,8 @@ def test_the_late_marker_of_an_earlier_attempt_does_not_stop_the_archive(cluster
     cluster.begin()
     assert cluster.bucket.objects[MARKER] != late
     cluster.bucket.objects[MARKER] = late
-    assert cluster.archived() == VALUES
+    cluster.publish()
+    assert cluster.archived() == 2 * VALUES
 
 
 def test_a_late_marker_and_a_late_torn_copy_do_not_stop_the_archive(cluster):
@@ -237,7 +238,8 @@ def test_a_late_marker_and_a_late_torn_copy_do_not_stop_the_archive(cluster):
     cluster.begin()
     cluster.bucket.objects |= {name: late[:5] for name in cluster.bucket.objects if name.startswith(MARKER)}
     cluster.bucket.objects[MARKER] = late
-    assert cluster.archived() == VALUES
+    cluster.publish()
+    assert cluster.archived() == 2 * VALUES
 
 
 def test_a_location_that_loses_the_markers_copy_is_not_set(cluster, monkeypatch):
