@@ -116,7 +116,14 @@ async def test_followers_reach_leaders_that_have_no_certificate_yet(tmp_path: Pa
             while brokers[0].bridge.progress.leader_id != leader:
                 with suppress(grpc.aio.AioRpcError):  # the old leader may be given up before it answers
                     await secure.cluster.TransferLeadership(request, timeout=10)
-            found = await groups.FindRecord(groups_pb2.FindRecordRequest(topic="t"), timeout=10)
+            found = None
+            while found is None:
+                try:
+                    found = await groups.FindRecord(groups_pb2.FindRecordRequest(topic="t"), timeout=10)
+                except grpc.aio.AioRpcError as error:
+                    # A broker can be without a leader for a moment after a change of leader.
+                    if "no leader is known" not in error.details():
+                        raise
             assert found.place.topic == "t"
         await secure.close()
 
