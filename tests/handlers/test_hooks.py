@@ -126,6 +126,23 @@ def test_a_record_that_arrives_during_a_revocation_waits_for_the_next_on_assigne
     assert len(begun(runner.opened([P0], 6.0) + runner.tick(8.0))) == 1
 
 
+@pytest.mark.parametrize("has_moved", [True, False])
+def test_only_a_new_assignment_takes_a_partition_whose_at_most_once_records_wait(has_moved: bool) -> None:
+    runner = core(semantics="at_most_once", dead_letter=None)
+    runner.assigned({P0: 5})
+    runner.opened([P0], 0.0)
+    (call,) = begun(runner.deliver([record(0), record(1)], 0.0))
+    runner.revoke(*P0, 0.0, 30.0)
+    assert runner.tick(30.0) == []
+    if has_moved:
+        assert runner.assigned({})[0] == Revoke(P0, None)
+    out = runner.ended(call, None, 31.0)
+    assert offsets(out) == ([] if has_moved else [1])
+    for call in begun(out):
+        out += runner.ended(call, None, 32.0)
+    assert not [each for each in out if isinstance(each, Assign | Revoke)]
+
+
 def test_a_partition_that_is_assigned_twice_waits_for_the_second_on_assigned() -> None:
     runner = core()
     runner.assigned({P0: 5})

@@ -552,14 +552,10 @@ class RunnerCore:
 
     def _part(self, ownership: PartitionOwnership, now: float, out: list[Decision]) -> None:
         """Let go of the revoked partitions that are idle or overdue."""
-        gone = ownership.part(self._busy_partitions, now, out)
-        if self._keeps and not self._hooked:
-            return
-        # If a record is still queued, the broker may have left the partition with this member after all.
-        # Queue it again, to run after a new call of ``on_assigned``, unless a new assignment drops it.
-        for partition_id in gone:
+        # A record that is still queued arrived after the revocation, which means that the broker left the
+        # partition with this member after all. Queue it again, to run after a new call of ``on_assigned``.
+        for partition_id in ownership.part(self._busy_partitions, now, out):
             for job in sorted(self._queues.remove_partition(partition_id), key=lambda job: job.record.offset):
-                ownership.parted(partition_id)  # The handover is over, so its deadline must not return.
                 ownership.accepts(partition_id, out)
                 self._queues.add(job)
 

@@ -94,6 +94,13 @@ class PartitionOwnership:
         """
         if not self._revoking:
             return []
+        if self._keeps and min(self._revoking.values()) <= now:
+            # The broker may have withdrawn an overdue handover, and waiting records cannot be released.
+            # Therefore their partition stays until a new assignment takes it.
+            waiting = {job.record[:2] for job in self._queues}
+            self._revoking = {
+                each: until for each, until in self._revoking.items() if until > now or each not in waiting
+            }
         working = busy()
         gone = [each for each, until in self._revoking.items() if each not in working or until <= now]
         for partition in gone:
