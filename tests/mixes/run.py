@@ -287,7 +287,8 @@ class _Scenes:
         history = self._history
         for _ in range(20):
             sent, called = len(history.deliveries), len(history.handlings)
-            await self._bus.advance(2 * TIMEOUT)
+            # A pause shows the end of a backlog only if one hanging call cannot fill it.
+            await self._bus.advance(max(2 * TIMEOUT, 1.5 * self._longest_call()))
             is_searching = 0 < len(history.times_of("crash")) < most_crashes(self._mix, 3)
             is_killing = any(it.item.kind == "kills" for it in history.deliveries[sent:])
             is_new = any(
@@ -306,11 +307,14 @@ class _Scenes:
         earlier = {it.item for it in history.deliveries[:sent] if it.at >= rewound and not it.is_replayed}
         return any(not it.is_replayed and it.item not in earlier for it in history.deliveries[sent:])
 
+    def _longest_call(self):
+        now = self._bus.clock.time()
+        return max(min(it.ended, now) - it.began for it in self._history.handlings)
+
     def _bound(self):
         """Return the longest wait of a healthy record that the manual promises."""
-        mix, history = self._mix, self._history
-        calls = (min(it.ended, self._bus.clock.time()) - it.began for it in history.handlings)
-        longest = max(*calls, TIMEOUT * mix.has("kills")) + mix.get("max_wait", 0)
+        mix = self._mix
+        longest = max(self._longest_call(), TIMEOUT * mix.has("kills")) + mix.get("max_wait", 0)
         rest = mix.get("breaker").rest + SWEEP if mix.has("breaker") else 0
         turns = 2 * mix.get("workers", 1) + self._operator.has_replay
         return 3 * longest + rest + RESTART * mix.has("kills") + turns * self._interval()
