@@ -260,7 +260,7 @@ class Caller(Worker):
         while left:
             slow = not self.settling and rng.random() < 0.3
             if slow and rng.random() < 0.3:
-                await self._extend(left, rng.choice((1_000, 6_000, 8_000)))
+                await self._extend(left, rng.choice((1_000, 6_000, 8_000)), [item for item, _ in said])
             await asyncio.sleep(self.work.longest * rng.random() if slow else _MOMENT)
             item, verdict = left.pop(0), self._verdict()
             said.append((item, verdict))
@@ -367,16 +367,23 @@ class Caller(Worker):
         self.history.add(note)
         return note
 
-    async def _extend(self, items: Sequence[_Item], by_ms: int) -> None:
-        """Ask for more time; without an answer there may be none."""
+    async def _extend(self, items: Sequence[_Item], by_ms: int, earlier: Sequence[_Item]) -> None:
+        """Ask for more time; without an answer there may be none.
+
+        Args:
+            earlier: unsettled records that are not extended. In an ordered partition, the end of their leases
+                also ends the leases of the later records.
+        """
         request = bus_pb2.SettleRequest()
         for item in items:
             request.extensions.add(token=item.token, by_ms=by_ms)
         started = self.now
         answer = await self._call("Settle", request, bus_pb2.SettleResponse)
-        until = started + self._certain(by_ms / 1000)
         refused = set() if answer is None else {each.token for each in answer.refused}
+        ahead = earlier if self.work.ordering == "partition" else ()
         for item in items:
+            ends = [each.over.at for each in ahead if each.record.partition == item.record.partition]
+            until = min([started + self._certain(by_ms / 1000), *ends])
             in_time = self.now < item.over.at
             if answer is None:
                 # It may have been heard: then what was asked for before counts no more.

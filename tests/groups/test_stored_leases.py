@@ -53,6 +53,14 @@ def test_a_nack_takes_back_the_later_records_of_its_partition(scene, when):
     assert list(scene.receive(wait=20 if when == "at a new leader" else 1)) == ["a2"]
 
 
+@pytest.mark.parametrize(("extended", "lasts"), [("a0 a1", 30), ("a1", 5)])
+def test_an_extension_lasts_only_as_long_as_the_earlier_leases_of_its_partition(scene, extended, lasts):
+    scene.begin("a0 a1", "partition", ack_timeout=5)
+    held = scene.receive()
+    assert scene.settle(extensions={held[name]: 30 for name in extended.split()}) == {}
+    assert scene.seconds_until("a0 a1") == pytest.approx(lasts, abs=1.5)
+
+
 def test_a_slow_caller_settles_its_whole_response_late(scene):
     scene.begin("a0 a1 a2 a3", "partition", ack_timeout=5)
     held = scene.receive(3)
