@@ -313,6 +313,8 @@ class Transacted(msgspec.Struct, tag=True, gc=False):
     error: str = ""
     #: The client library made this transaction for a handler, so the library also chose its order.
     by_handler: bool = False
+    #: The transaction was refused, so the client library gave its records back. Other errors do not do that.
+    is_refused: bool = False
 
 
 class DeadLetter(msgspec.Struct, tag=True, gc=False):

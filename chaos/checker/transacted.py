@@ -17,7 +17,7 @@ class Transaction(msgspec.Struct):
         outcome: ok when any call was; failed when every one was.
         started: of the first call.
         ended: of the first that was ok.
-        doubted: when a call by the user's own code first ended with an unknown outcome.
+        left_open: when a call by the user's own code first failed without releasing its records.
     """
 
     id: str
@@ -27,7 +27,7 @@ class Transaction(msgspec.Struct):
     published: list[Produced]
     ended: float | None = None
     outcome: Outcome = Outcome.UNKNOWN
-    doubted: float | None = None
+    left_open: float | None = None
 
     @property
     def producer(self) -> str:
@@ -52,8 +52,9 @@ def merge(events: Iterable[Transacted]) -> dict[str, Transaction]:
         elif [p.value for p in one.published] != [p.value for p in event.published]:
             raise HistoryError(f"transaction {event.transaction!r} publishes now this, now that")
         failed[one.id] = failed.get(one.id, True) and event.outcome is Outcome.FAIL
-        if event.outcome is Outcome.UNKNOWN and one.doubted is None and not event.by_handler:
-            one.doubted = event.ended
+        keeps_records = event.outcome is not Outcome.OK and not event.is_refused
+        if keeps_records and one.left_open is None and not event.by_handler:
+            one.left_open = event.ended
         if event.outcome is Outcome.OK and one.outcome is not Outcome.OK:
             one.outcome, one.ended = Outcome.OK, event.ended
             one.consumed, one.published = event.consumed, event.published

@@ -236,7 +236,8 @@ class Transactor(Worker):
         except HoldfastError as error:
             note.outcome = Outcome.FAIL if isinstance(error, _NOT_DONE) else Outcome.UNKNOWN
             note.error = f"{type(error).__name__}: {error}"[:200]
-            if source is None and isinstance(error, TransactionRefusedError):
+            note.is_refused = isinstance(error, TransactionRefusedError)
+            if source is None and note.is_refused:
                 asyncio.get_running_loop().call_soon(self._note_released, items)
         else:
             note.outcome = Outcome.OK

@@ -71,11 +71,11 @@ def _is_over(flow: Flow, later: Handed, earlier: Handed) -> bool:
 
 
 def _went_on(earlier: Timeline, later: Timeline) -> bool:
-    """Tell whether a member committed a later record after it had given up waiting for an earlier one."""
+    """Tell whether a member committed a later record after an error had left an earlier one open."""
     return any(
-        first.client == second.client and first.doubted is not None and first.doubted <= second.started
-        for first in earlier.consumed
-        for second in later.consumed
+        client == commit.client and since <= commit.started
+        for client, since in earlier.left_open
+        for commit in later.consumed
     )
 
 

@@ -54,11 +54,12 @@ class Timeline:
         told: by when it was said; what was refused is in ``refused``.
         consumed: by transactions, not certainly failed.
         used: by which clients in transactions, however these ended, and when.
+        left_open: which clients still held it after an error of their own transaction, and since when.
         dead: its dead letters; the first is its own, others are those of its redriven copies.
         restored: when somebody may have ended its wait: from, until.
     """
 
-    __slots__ = ("consumed", "dead", "handed", "offset", "refused", "restored", "told", "used")
+    __slots__ = ("consumed", "dead", "handed", "left_open", "offset", "refused", "restored", "told", "used")
 
     def __init__(self, offset: int) -> None:
         self.offset = offset
@@ -67,6 +68,7 @@ class Timeline:
         self.refused: list[Told] = []
         self.consumed: list[Transaction] = []
         self.used: list[tuple[str, float]] = []
+        self.left_open: list[tuple[str, float]] = []
         self.dead: list[DeadLetter] = []
         self.restored: list[tuple[float, float]] = []
 
@@ -438,6 +440,8 @@ class _Sorter:
                 if flow is not None:
                     story = flow.story(place.offset)
                     story.used.append((one.client, one.started))
+                    if one.left_open is not None:
+                        story.left_open.append((one.client, one.left_open))
                     if one.outcome is not Outcome.FAIL:
                         story.consumed.append(one)
         for pause in sorted(view.of(PauseTold), key=lambda pause: pause.at):

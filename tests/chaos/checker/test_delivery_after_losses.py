@@ -107,19 +107,21 @@ def test_similar_valid_histories_pass(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("earlier_at", "outcome", "by_handler", "is_found"),
+    ("earlier_at", "outcome", "how", "is_found"),
     [
-        (2.2, Outcome.FAIL, False, True),
-        (2.6, Outcome.FAIL, False, False),
-        (2.2, Outcome.UNKNOWN, False, False),
-        (2.2, Outcome.UNKNOWN, True, True),
+        (2.2, Outcome.FAIL, "refused", True),
+        (2.6, Outcome.FAIL, "refused", False),
+        (2.2, Outcome.FAIL, "own code", False),
+        (2.2, Outcome.FAIL, "handler", True),
+        (2.2, Outcome.UNKNOWN, "own code", False),
+        (2.2, Outcome.UNKNOWN, "handler", True),
     ],
 )
 def test_a_partition_may_end_on_an_old_record_only_after_commits_out_of_order(
-    earlier_at, outcome, by_handler, is_found
+    earlier_at, outcome, how, is_found
 ) -> None:
     earlier = transacted("x", [0], earlier_at, outcome=outcome)
-    earlier.by_handler = by_handler
+    earlier.by_handler, earlier.is_refused = how == "handler", how == "refused"
     events = [
         *(group("partition", "exactly_once"), *log("ab"), joined("a1"), handed(0, 2), handed(1, 2.1)),
         *(earlier, transacted("y", [1], 2.4), over("a1", 3)),
