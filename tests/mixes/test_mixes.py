@@ -90,6 +90,9 @@ FOUND = {
     "a hanging call hides a backlog": "9695653350006 dead_letter max_lease=30 rate_limit=15/m "
     "on_replay=function replay.rate=0.125 hangs rejected start_replay resume_replay put_group "
     "seek_group=back discard_dead_letters",
+    "hanging retries waste a tenant's rate": "5571777880040 ordering=none batch=4 retry=endless dead_letter "
+    "max_lease=30 where fair_by=key tenant_rate=10/m on_replay=run hangs parked filter_error start_replay "
+    "seek_group=back",
     "a new leader waits for nobody": "7110200077 semantics=at_most_once fails_slowly rejected parked "
     "deploy change_leader",
     "a replay takes a retry's rate": "7110080020 ordering=key concurrency=2 retry=endless fair_by=tenant "

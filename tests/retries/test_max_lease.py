@@ -307,3 +307,30 @@ async def test_no_replayed_record_fails_for_its_wait_behind_a_call_from_before_a
     await test.advance(100)
     assert test.dead_letters("dead") == []
     assert sum(record.replay == "fix" for record in test.calls("g")) == 4 + live
+
+
+@pytest.mark.parametrize("hang", [1.3 * LONGEST, 2.3 * LONGEST])
+@pytest.mark.parametrize("tenant_rate", ["30/m", "3/m"])
+async def test_hanging_retries_and_records_under_a_tenants_rate_take_turns(client, test, hang, tenant_rate):
+    calls = []
+
+    async def handle(record: Record) -> None:
+        calls.append((record.value, record.attempt))
+        await test.clock.sleep(hang if record.value == b"hangs" else 0.3)
+        if record.value == b"hangs":
+            raise ValueError("the record's own failure")
+
+    retry = Retry(attempts=0, initial=1, maximum=1, jitter=0)
+    options = {"ordering": "none", "fair_by": "tenant", "tenant_rate": tenant_rate, "retry": retry}
+    await client.create_topic("t", partitions=2)
+    await client.create_group("g", GroupDefinition(topics="t", max_lease=LONGEST, **options))
+    for tenant in "ab":
+        await client.publish("t", b"hangs", key=tenant, headers={"tenant": tenant})
+    test.include(subscriber("t", group="g", **options)(handle))
+    await test.advance(5 * LONGEST)
+    for _ in range(20):
+        await client.publish("t", b"healthy", headers={"tenant": "c"})
+    calls.clear()
+    await test.advance(8 * (hang + 20))
+    assert calls.count((b"healthy", 1)) >= 8
+    assert sum(value == b"hangs" for value, _ in calls) >= 8

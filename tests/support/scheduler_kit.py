@@ -253,6 +253,10 @@ class OneGroup:
     def busy_flows(self) -> list[Flow]:
         return list(self.flows.values())
 
+    @property
+    def has_waiting_tenants(self) -> bool:
+        return False
+
     def is_behind_rival(self, holder: Holder) -> bool:
         return False
 

@@ -67,6 +67,11 @@ class Delivering(Protocol):
         """Tell whether records wait for a tenant's turn or slot that a replay or its group may have now."""
         ...
 
+    @property
+    def has_waiting_tenants(self) -> bool:
+        """Tell whether records wait for a limit of their tenant."""
+        ...
+
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the flows that may serve a member now, in a stable order; idle flows may be left out."""
         ...

@@ -95,7 +95,10 @@ class Selection:
         """Lease retries up to their share of the member, then first attempts, then further retries."""
         draft, holder, share = self._draft, self._holder, self._holder.share
         failing = [flow for flow in flows if len(flow.retrying)]
-        if failing:
+        # A stalled worker gives back its prefetched records, which have used up their tenant's rate. If a
+        # retry took each slot that becomes free, and hung again, those records would never begin.
+        gives_way = holder.is_stalled and share.is_handler and self._group.definition.tenant_rate > 0
+        if failing and not gives_way:
             self._lease_retries(
                 failing, min(share.owed(holder.in_flight, holder.credits), retries_first), flows
             )
@@ -110,7 +113,8 @@ class Selection:
             others, before = [flow for flow in failing if flow not in packed], holder.in_flight
             if share.has_paused and holder.credits == 1:
                 self._lease_trial(others)
-            self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
+            if not (gives_way and self._group.has_waiting_tenants):
+                self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
             if holder.in_flight > before:
                 share.debt = 0.0  # Clear the debt, because these retries delay no first attempt.
             share.has_left_some |= any(

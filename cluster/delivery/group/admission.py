@@ -243,7 +243,8 @@ class MemberAdmission:
             self._progress.charge(partition, each, blamed.cause, now, blamed.error, width)
             dying += blame.is_fatal(self.state, partition, each.offset, blamed.cause)
         returned = held - session.holder.in_flight
-        session.holder.has_overrun |= cause is Cause.MAX_LEASE and returned > 0
+        if cause is Cause.MAX_LEASE and returned:
+            session.holder.has_overrun = session.holder.is_stalled = True
         self._progress.count_returned(cause, returned, now, dying)
         if session.stored is not None:
             session.notify()  # Wake the member's receiver, which then rewrites the stored lease.

@@ -114,10 +114,16 @@ class Sending:
 
     def is_behind_rival(self, holder: Holder) -> bool:
         """Tell whether records wait for a tenant whose turn or slot the other side may have now."""
-        limits = self._state.partitions.limits
         if holder.held_beside:
-            return limits.limiter.is_waiting_for_any(limits.claimant)
+            return self.has_waiting_tenants
+        limits = self._state.partitions.limits
         return limits.limiter.is_behind_turn(limits.claimant)
+
+    @property
+    def has_waiting_tenants(self) -> bool:
+        """Tell whether records wait for a limit of their tenant."""
+        limits = self._state.partitions.limits
+        return limits.limiter.is_waiting_for_any(limits.claimant)
 
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the busy flows that a member may be sent records of, except those being handed over."""

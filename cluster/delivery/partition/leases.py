@@ -67,6 +67,8 @@ class Holder:
     outcomes_before_seek: int = 0
     #: The member has exceeded ``max_lease``. That call may still run, so its number of free slots is unknown.
     has_overrun: bool = False
+    #: The member has not finished a call since it last exceeded ``max_lease``.
+    is_stalled: bool = False
     #: The index of the flow at which the next fetch begins.
     turn: int = 0
     #: The member is handling a suspect, and gets no other record.
@@ -115,6 +117,7 @@ class Holder:
             if not (self.outcomes_before_seek and self.predates_seek(lease)):
                 return
             self.outcomes_before_seek -= 1
+        self.is_stalled = False
         self.handouts.restart(lease, now)
         self.ages.restart(lease, now, self._turns, was_leased=was_leased)
         if self.beside is not None:
