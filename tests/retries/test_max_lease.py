@@ -334,3 +334,39 @@ async def test_hanging_retries_and_records_under_a_tenants_rate_take_turns(clien
     await test.advance(8 * (hang + 20))
     assert calls.count((b"healthy", 1)) >= 8
     assert sum(value == b"hangs" for value, _ in calls) >= 8
+
+
+async def hang_under_a_rate(client, test, seconds, tenant_rate, prefetch=None):
+    """Start a worker whose first call hangs, while healthy records of another tenant wait in topic ``u``."""
+
+    async def handle(record: Record) -> None:
+        if record.topic == "t":
+            await test.clock.sleep(seconds)
+            raise ValueError("the record's own failure")
+
+    retry = Retry(attempts=3, initial=1, maximum=1, jitter=0)
+    options = {"ordering": "none", "fair_by": "tenant", "tenant_rate": tenant_rate, "retry": retry}
+    for topic in ("t", "u", "dead"):
+        await client.create_topic(topic)
+    wanted = GroupDefinition(topics=["t", "u"], max_lease=LONGEST, dead_letter="dead", **options)
+    await client.create_group("g", wanted)
+    await client.publish("t", b"hangs", headers={"tenant": "a"})
+    test.include(subscriber(["t", "u"], group="g", dead_letter="dead", prefetch=prefetch, **options)(handle))
+    await test.advance(1)
+    for _ in range(3):
+        await client.publish("u", b"healthy", headers={"tenant": "b"})
+
+
+@pytest.mark.parametrize("prefetch", [None, 10])
+async def test_a_hanging_call_uses_up_its_attempts_in_spite_of_a_tenants_rate(client, test, prefetch):
+    await hang_under_a_rate(client, test, 1_000, "1000/s", prefetch)
+    await test.advance(20 * LONGEST)
+    assert len(test.dead_letters("dead")) == 1
+
+
+async def test_a_retry_stops_waiting_for_records_whose_topic_was_deleted(client, test):
+    await hang_under_a_rate(client, test, 1.3 * LONGEST, "1/m")
+    await test.advance(1.5 * LONGEST)
+    await client.delete_topic("u")
+    await test.advance(30 * LONGEST)
+    assert len(test.dead_letters("dead")) == 1

@@ -95,9 +95,7 @@ class Selection:
         """Lease retries up to their share of the member, then first attempts, then further retries."""
         draft, holder, share = self._draft, self._holder, self._holder.share
         failing = [flow for flow in flows if len(flow.retrying)]
-        # A stalled worker gives back its prefetched records, which have used up their tenant's rate. If a
-        # retry took each slot that becomes free, and hung again, those records would never begin.
-        gives_way = holder.is_stalled and share.is_handler and self._group.definition.tenant_rate > 0
+        gives_way = holder.is_stalled and self._may_waste_rate()
         if failing and not gives_way:
             self._lease_retries(
                 failing, min(share.owed(holder.in_flight, holder.credits), retries_first), flows
@@ -113,14 +111,27 @@ class Selection:
             others, before = [flow for flow in failing if flow not in packed], holder.in_flight
             if share.has_paused and holder.credits == 1:
                 self._lease_trial(others)
-            if not (gives_way and self._group.has_waiting_tenants):
+            if not gives_way:
                 self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
+            elif draft.is_empty and not self._group.has_waiting_tenants:
+                self._lease_retries(others, share.calls - len(share.held), ())
             if holder.in_flight > before:
                 share.debt = 0.0  # Clear the debt, because these retries delay no first attempt.
             share.has_left_some |= any(
                 flow.retry_due_us(self._stamp_us) <= self._stamp_us for flow in failing
             )
         return draft.finish()
+
+    def _may_waste_rate(self) -> bool:
+        """Tell whether a stalled worker's retry could take a free slot from a record under a tenant's rate.
+
+        Such a worker gives back its prefetched records, which have used up their tenant's rate. If a retry
+        took each slot that becomes free, and hung again, those records would never begin.
+        """
+        holder, share = self._holder, self._holder.share
+        # While all its calls hang, a worker with the default prefetch has room for only one record per slot.
+        may_have_slot = holder.in_flight + holder.credits > share.calls
+        return share.is_handler and may_have_slot and self._group.definition.tenant_rate > 0
 
     def _lease_trial(self, flows: Sequence[Flow]) -> None:
         """Lease the retry with the fewest failures as a breaker's trial: older ones may be bad records."""

@@ -198,8 +198,8 @@ class GroupLimits:
     def _wake_freed(self) -> None:
         """Wake members for the partitions in which a tenant is below its limit again."""
         while self._tenants.freed:
-            if (partition := self._state.partitions.get(self._tenants.freed.popitem()[0])) is not None:
-                self._notifications.wake(partition)
+            # If the partition is gone, wake all members, because a retry may have waited for its tenant.
+            self._notifications.wake(self._state.partitions.get(self._tenants.freed.popitem()[0]))
 
     # -- times --------------------------------------------------------------
 
