@@ -21,7 +21,7 @@ PAGES = (
     "start/quickstart.md",
     "start/first-service.md",
     "start/django.md",
-    "reference/upgrades.md",
+    "../tests/docs/upgrade-walk.md",
     "operate/brokers.md",
     "operate/snapshots.md",
     "operate/security.md",

@@ -20,7 +20,7 @@ pytestmark = [
 ]
 
 PAGE = "build/connecting.md"
-WAY_OUT = "If PySyncObj fails to build"
+WAY_OUT = ("reference/client.md", "If PySyncObj fails to build")
 EXAMPLE_URL = "https://git.example.com/holdfast.git@COMMIT"
 REFUSAL = "this setuptools refuses to build"
 
@@ -124,7 +124,7 @@ def test_pip_builds_with_an_older_setuptools_if_the_newest_refuses(project):
     with pytest.raises(AssertionError, match=REFUSAL):
         project.type(usual_command("pip"))
 
-    (commands,) = blocks(PAGE, WAY_OUT, "sh")
+    (commands,) = blocks(*WAY_OUT, "sh")
     project.type(commands)
 
     project.check_holdfast()
@@ -137,7 +137,7 @@ def test_uv_builds_with_an_older_setuptools_if_the_newest_refuses(project):
     with pytest.raises(AssertionError, match=REFUSAL):
         project.type(usual_command("uv"))
 
-    (setting,) = blocks(PAGE, WAY_OUT, "toml")
+    (setting,) = blocks(*WAY_OUT, "toml")
     with (project.folder / "pyproject.toml").open("a") as file:
         file.write(setting)
     project.type(usual_command("uv"))
