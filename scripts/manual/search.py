@@ -12,9 +12,10 @@ from pathlib import Path
 
 from scripts.manual.pages import ManualError
 
-_ENTRY = re.compile(r"^\* \[[^]]+\]\((?P<page>[^)#]+)\.md\)(?P<questions>.*)", re.MULTILINE)
+#: An entry is the line that names a page, and the indented lines below it.
+_ENTRY = re.compile(r"^\* \[[^]]+\]\((?P<page>[^)#]+)\.md\)(?P<questions>.*(?:\n +.*)*)", re.MULTILINE)
 #: A question that is a link leads to its own target.
-_QUESTION = re.compile(r"\[([^]]+\?)\]\(([^)#]+)\.md(#[^)]+)?\)|([A-Z][^?:[\]]*\?)")
+_QUESTION = re.compile(r"\[([^]]+\?)\]\(([^)#]+)\.md(#[^)]+)?\)|([A-Z][^?:[\]\n]*\?)")
 
 
 def add_questions(index: Path, site: Path) -> None:
