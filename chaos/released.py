@@ -30,9 +30,11 @@ SEVENTH_LEVEL = "7b39e066"
 EIGHTH_LEVEL = "c0dd8219"
 #: Release 0.9, whose newest feature level is 9: its clients, wire and data are kept working.
 NINTH_LEVEL = "89f10962"
+#: Release 1.0, whose newest feature level is 9 too: its clients, wire and data are kept working.
+FIRST_STABLE = "cd2dda07"
 #: The release that benchmarks and `buf breaking` compare this checkout with.
-LAST_RELEASE = NINTH_LEVEL
-#: For each released feature level, a commit whose newest level it is.
+LAST_RELEASE = FIRST_STABLE
+#: For each released feature level, the last release whose newest level it is.
 OF_LEVEL = {
     1: FIRST_RELEASE,
     2: SECOND_LEVEL,
@@ -42,8 +44,10 @@ OF_LEVEL = {
     6: SIXTH_LEVEL,
     7: SEVENTH_LEVEL,
     8: EIGHTH_LEVEL,
-    9: NINTH_LEVEL,
+    9: FIRST_STABLE,
 }
+#: The newest feature level of every release, in the order of the levels.
+LEVEL_OF = {commit: level for level, commit in sorted([*OF_LEVEL.items(), (9, NINTH_LEVEL)])}
 
 _ROOT = Path(__file__).resolve().parents[1]
 

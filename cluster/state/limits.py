@@ -116,6 +116,7 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
     7: _WIDE,
     8: _WIDE,
     9: _WIDE,
+    10: _WIDE,
 }
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from holdfast.errors import FailedPreconditionError
 
 #: The first release that knows each level.
-RELEASES = {level: f"0.{level}.0" for level in range(1, 10)}
+RELEASES = {level: f"0.{level}.0" for level in range(1, 10)} | {10: "1.1.0"}
 
 
 class Feature(NamedTuple):
@@ -133,3 +133,5 @@ ROUTE_REPAIRS = Feature(9, "repairing a route needs")
 WITHDRAWALS = Feature(9, "withdrawing records needs")
 #: A leader that supports this level chooses the damaged brokers that exit, whatever the cluster's level is.
 DAMAGE_REPORTS = Feature(9, "reports of damage need")
+
+PIECES = Feature(10, "storing a large log entry in pieces needs")

@@ -19,6 +19,7 @@ SUBJECTS = {
     "build/conditions.md": ["CEL", "## The language"],
     "build/languages.md": ["Go", "Java"],
     "build/repartitioning.md": ["holdfast repartition start"],
+    "operate/after-a-mistake.md": ["Rebuild"],
     "operate/alerts.md": ["(on-call.md)"],
     "operate/apply.md": ["holdfast apply bus.toml"],
     "operate/backup.md": ["docker-compose.restore.yml"],
@@ -44,7 +45,7 @@ def named_pages(commit):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", [commit for level, commit in released.OF_LEVEL.items() if level > 2])
+@pytest.mark.parametrize("commit", [commit for commit, level in released.LEVEL_OF.items() if level > 2])
 def test_each_named_page_leads_to_its_subject(commit):
     """Releases before 0.3 name no page."""
     for name, anchor in named_pages(commit):

@@ -55,7 +55,7 @@ def test_a_pickle_of_a_released_client_loads():
     ]
 
 
-RELEASES = [commit for commit in released.OF_LEVEL.values() if commit != released.SECOND_LEVEL]
+RELEASES = [commit for commit in released.LEVEL_OF if commit != released.SECOND_LEVEL]
 #: No release has documented the constructors of these classes, whose arguments are internal objects.
 MADE_BY_THE_CLIENT = {
     f"holdfast.{prefix}{name}"

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parents[2]
 #: The generated reference began with release 0.4.
-RELEASES = [commit for level, commit in released.OF_LEVEL.items() if level >= 4]
+RELEASES = [commit for commit, level in released.LEVEL_OF.items() if level >= 4]
 
 
 def page(tree, name):

@@ -15,7 +15,7 @@ def run(cluster: LocalCluster, node_id: str, release: Path | None) -> None:
     broker = cluster.brokers[node_id]
     broker.release = release
     if release is None:
-        broker.env["HOLDFAST_UPGRADE_WAIT_MS"] = "200"
+        broker.env.setdefault("HOLDFAST_UPGRADE_WAIT_MS", "200")
     else:
         broker.env.pop("HOLDFAST_UPGRADE_WAIT_MS", None)  # a setting it does not know
     broker.start()

@@ -23,8 +23,9 @@ def values_at(broker):
 @pytest.mark.release
 @pytest.mark.timeout(240)
 @pytest.mark.usefixtures("released_tree")
-def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path):
-    old, folder, kept = released.source(released.FIFTH_LEVEL), tmp_path / "archive", []
+@pytest.mark.parametrize("release", [released.FIFTH_LEVEL, released.LAST_RELEASE])
+def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path, release):
+    old, folder, kept = released.source(release), tmp_path / "archive", []
     cluster = LocalCluster(
         tmp_path, settings={"HOLDFAST_SITE": "east", "HOLDFAST_MAINTENANCE_INTERVAL_MS": "200"}
     )
@@ -46,7 +47,7 @@ def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path):
         archive([*values, SECRET], [*values, KEY])
 
     with cluster, holdfast.connect_sync(cluster.endpoints) as bus:
-        wait_level(cluster, 5)
+        wait_level(cluster, released.LEVEL_OF[release])
         standby = cluster.start_waiting(site="west", settings=released.environment(old))
         bus.add_broker("n4", client=standby.client_address, peer=standby.peer_address)
         cluster.admit("n4")
@@ -64,7 +65,7 @@ def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path):
         for node_id in "n2", "n3", "n1":
             restart(cluster, node_id, None)
         work_under("n2")
-        assert cluster.status("n2").level == 5, "the standby holds the level back"
+        assert cluster.status("n2").level == released.LEVEL_OF[release], "the standby holds the level back"
         assert values_at(standby) == sorted([*kept, SECRET])
 
         del standby.env["PYTHONPATH"]

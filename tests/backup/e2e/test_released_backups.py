@@ -36,9 +36,9 @@ asyncio.run(main(*sys.argv[1:]))
 @pytest.mark.release
 @pytest.mark.not_with_secure("the released program is given no certificate")
 @pytest.mark.usefixtures("released_tree")
-@pytest.mark.parametrize("level", [level for level in released.OF_LEVEL if level > 1])
-async def test_a_released_backup_is_restored_before_and_after_a_pruning(tmp_path, level):
-    environment = os.environ | released.environment(released.source(released.OF_LEVEL[level]))
+@pytest.mark.parametrize("release", [commit for commit, level in released.LEVEL_OF.items() if level > 1])
+async def test_a_released_backup_is_restored_before_and_after_a_pruning(tmp_path, release):
+    environment = os.environ | released.environment(released.source(release))
     place, (port,) = tmp_path / "backup", free_ports(1, run=4)
     address = f"127.0.0.1:{port}"
 

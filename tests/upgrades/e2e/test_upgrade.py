@@ -189,18 +189,20 @@ async def test_brokers_are_upgraded_one_by_one_and_back(
 
 @pytest.mark.release
 @pytest.mark.timeout(180)
-async def test_a_secure_cluster_returns_to_release_0_9_after_a_whole_upgrade(
-    tmp_path: Path, draw: random.Random
+@pytest.mark.parametrize("commit", [released.NINTH_LEVEL, released.LAST_RELEASE])
+async def test_a_secure_cluster_is_rolled_back_after_all_brokers_were_upgraded(
+    tmp_path: Path, draw: random.Random, commit: str
 ) -> None:
-    tree = released.source(released.NINTH_LEVEL)
+    tree = released.source(commit)
     with all_secure(tmp_path / "certificates"):
         cluster = cluster_of_release(tmp_path, tree)
         with cluster, clients(cluster, tree) as load:
+            await asyncio.to_thread(wait_level, cluster, released.LEVEL_OF[commit])
+            for broker in cluster.brokers.values():
+                broker.env["HOLDFAST_UPGRADE_WAIT_MS"] = "86400000"
             for release in (None, tree):
                 for node_id in draw.sample(sorted(cluster.brokers), 3):
                     await asyncio.to_thread(restart, cluster, node_id, release)
-                async with holdfast.connect(cluster.endpoints) as bus:
-                    await bus.upgrade_cluster()
             published = await asyncio.to_thread(load.finish)
             assert min(published.values()) > 10
             await check_replicas(cluster, published)
