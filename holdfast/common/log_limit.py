@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 
-_MINUTE_S = 60.0
-
 
 class LogLimit:
-    """Allows a fixed number of log lines of one kind per minute."""
+    """Allows a fixed number of log lines of one kind per period, which is a minute by default."""
 
-    def __init__(self, lines: int = 10) -> None:
+    def __init__(self, lines: int = 10, seconds: float = 60.0) -> None:
+        self._seconds = seconds
         self._at: deque[float] = deque(maxlen=lines)
 
     def allows(self, now: float) -> bool:
@@ -21,5 +20,5 @@ class LogLimit:
         return True
 
     def spent(self, now: float) -> bool:
-        """Tell whether this minute's lines are used up."""
-        return len(self._at) == self._at.maxlen and now - self._at[0] < _MINUTE_S
+        """Tell whether this period's lines are used up."""
+        return len(self._at) == self._at.maxlen and now - self._at[0] < self._seconds

@@ -1,15 +1,17 @@
 """Logs failed calls: what happened, and what becomes of the record.
 
 A record's final failure is an error with its exception, so that error reporters see it; a retry is a warning.
-Each line has its record as fields, and is written in the context of the call: tracing then knows its span.
+With unlimited attempts no retry is final, so a record's fifth failure is an error too.
+
+Each line has its record as fields, and is written with the context variables of its call.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Container, Sequence
-from functools import partial
+from collections.abc import Callable, Container, Sequence
+from functools import lru_cache, partial
 
 from holdfast.client.handlers.classify import describe, explicit
 from holdfast.client.handlers.job import Call, CallState, Job
@@ -20,6 +22,7 @@ from holdfast.client.model.handler_errors import CommitFailed, ParkRecord, Paylo
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import Outcome, Verdict
+from holdfast.common.log_limit import LogLimit
 from holdfast.common.tenants import tenant_in
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, preview
@@ -31,19 +34,31 @@ _OUTCOMES = {
     Outcome.PARK: "parked",
     Outcome.RELEASE: "released",
 }
+#: With unlimited attempts, the failure of this attempt is logged as an error.
+_LASTING_ATTEMPT = 5
+#: In an outage every record gets that far, so each class of exception gets only this many errors in an hour.
+_LASTING_PER_HOUR = 10
 
 
 class FailureLog:
-    """Logs the failures of the handler called ``name``."""
+    """Logs the failures of the handler called ``name``. ``clock`` returns monotonic seconds."""
 
     def __init__(
-        self, log: logging.Logger, name: str, options: Options, policy: Policy, unknown: UnknownTypes
+        self,
+        log: logging.Logger,
+        name: str,
+        options: Options,
+        policy: Policy,
+        unknown: UnknownTypes,
+        clock: Callable[[], float],
     ) -> None:
         self._log = log
         self._name = name
         self._options = options
         self._policy = policy
         self._unknown = unknown
+        self._clock = clock
+        self._limit_of = lru_cache(maxsize=100)(lambda _name: LogLimit(_LASTING_PER_HOUR, seconds=3_600))
 
     def warn(self, text: str, records: Sequence[Record], call: Call | None) -> None:
         """Log a warning of the runner's core, in the context of ``call``."""
@@ -63,18 +78,18 @@ class FailureLog:
         """Log that a record's value does not decode into the handler's type."""
         record, verdict = job.record, job.verdict
         fate = self._fate(record, verdict)
-        is_final = self._is_final(record, verdict, error)
+        is_error = self._is_final(record, verdict, error) or self._reports_lasting([job], error)
         if record.key and not record.value:
             fate += ", unless the group skips it as a deletion"
-            is_final = False
+            is_error = False
         log = partial(
             self._write,
-            logging.ERROR if is_final else logging.WARNING,
+            logging.ERROR if is_error else logging.WARNING,
             call,
             [record],
             verdict=verdict,
             # Log a fresh exception without a cause, because the parser's exception may quote the value.
-            traceback=PayloadError(str(error)) if is_final else None,
+            traceback=PayloadError(str(error)) if is_error else None,
         )
         if tags := self._unknown.describe(record):
             text = '%s has no handler for %s, and %s; on_unknown_type="skip" skips such records'
@@ -88,15 +103,16 @@ class FailureLog:
         Args:
             apart: the batch's records that were left out of the call.
         """
-        settled = [(each.record, each.verdict) for each in call.batch if each not in apart]
+        jobs = [each for each in call.batch if each not in apart]
+        settled = [(each.record, each.verdict) for each in jobs]
         # The log line names the first record of the batch that the broker has not taken back.
         ours = [each for each in settled if each[1] is not None]
         record, verdict = ours[0] if ours else (call.record, None)
         records = [each[0] for each in ours or settled]
-        is_final = self._is_final(record, verdict, error)
+        is_error = self._is_final(record, verdict, error) or self._reports_lasting(jobs, error)
 
         def log(level: int, text: str, *facts: object, trace: bool = False) -> None:
-            level, traceback = logging.ERROR if is_final else level, error if trace or is_final else None
+            level, traceback = logging.ERROR if is_error else level, error if trace or is_error else None
             self._write(level, call, records, text, call.place, *facts, verdict=verdict, traceback=traceback)
 
         if verdict is None:
@@ -121,9 +137,11 @@ class FailureLog:
             log(level, "%s failed, and %s", fate, trace=True)
 
     def abandoned(self, call: Call) -> None:
-        """Log the final failure of a call that has outlived its timeout, and so has raised nothing."""
+        """Log the final or lasting failure of a call that has outlived its timeout, and raised nothing."""
         error = TimeoutError("the call was abandoned")
-        if any(self._is_final(each.record, each.verdict, error) for each in call.batch):
+        if any(
+            self._is_final(each.record, each.verdict, error) or self._is_lasting(each) for each in call.batch
+        ):
             self.failed(call, error)
 
     def ended_late(self, call: Call) -> None:
@@ -157,7 +175,7 @@ class FailureLog:
         if call is None or call.within is None:
             line()
         else:
-            call.within.run(line)
+            call.within.copy().run(line)  # An abandoned thread is still inside the original.
 
     def _fields(self, name: str, records: Sequence[Record], verdict: Verdict | None) -> dict[str, object]:
         """Return the structured log fields: the details of the first record, and the places of all."""
@@ -190,6 +208,19 @@ class FailureLog:
         if verdict.outcome is Outcome.PARK:
             return verdict.delay is None and not isinstance(error, ParkRecord)
         return self._outcome(record, verdict) in ("dead_letter", "lost")
+
+    def _is_lasting(self, job: Job) -> bool:
+        """Tell whether a record that may be retried for ever has just failed for the fifth time."""
+        is_retried = job.verdict is not None and job.verdict.outcome is Outcome.RETRY
+        return is_retried and not self._policy.attempts and job.record.attempt == _LASTING_ATTEMPT
+
+    def _reports_lasting(self, jobs: Sequence[Job], error: BaseException) -> bool:
+        """Tell whether a retry is to be logged as an error, and count it if so."""
+        return (
+            any(map(self._is_lasting, jobs))
+            and explicit(error) is None  # A handler that raises `RetryLater` waits on purpose.
+            and self._limit_of(type(error).__name__).allows(self._clock())
+        )
 
     def _fate(self, record: Record, verdict: Verdict | None) -> str:
         """Describe a record's outcome, in words that follow "it"."""

@@ -119,7 +119,7 @@ class Call:
     due: float | None = None
     #: The task that runs the call now, if the handler is a coroutine function.
     task: asyncio.Task[Any] | None = None
-    #: The call's context, which ties log lines about the call to its span.
+    #: The call's context variables, which give log lines about the call its span and its request id.
     within: Context | None = None
     #: The handler was called with None, because the record is a deletion.
     takes_deletion = False

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import types
 from collections.abc import Coroutine, Generator
-from contextvars import copy_context
+from contextvars import Context
 from typing import Any
 
 _ENDED = object()
 
 
 @types.coroutine
-def in_own_context(call: Coroutine[Any, Any, None]) -> Generator[Any, None, None]:
-    """Await a coroutine, and run each of its steps in one copy of the current context."""
-    run, steps = copy_context().run, call.__await__()
+def in_own_context(context: Context, call: Coroutine[Any, Any, None]) -> Generator[Any, None, None]:
+    """Await a coroutine, and run each of its steps in this context."""
+    run, steps = context.run, call.__await__()
     # `next` gets a default, because catching StopIteration at the end of each call is slow.
     awaited = run(next, steps, _ENDED)
     while awaited is not _ENDED:
