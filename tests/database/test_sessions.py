@@ -186,7 +186,69 @@ async def test_a_write_of_an_after_commit_listener_is_not_dropped_silently(site,
         await site.play(test)
     assert site.rows() == ["a"]
     assert "an after_commit listener of in" in caplog.text
-    assert "open another session in the listener" in caplog.text
+    assert "no further SQL can be emitted" in caplog.text
+
+
+async def test_the_sessions_events_come_in_their_usual_order(site, caplog):
+    events = []
+
+    def work(db, _):
+        for name in ("before_commit", "after_flush", "after_commit", "after_transaction_end"):
+            sa.event.listen(db, name, lambda *_, name=name: events.append((name, bool(db.get_transaction()))))
+        db.add(Effect(name="a"))
+
+    with Session(site.plain) as db:
+        work(db, None)
+        db.commit()
+    usual = events.copy()
+    site.on(work)
+    async with site.test_bus() as test:
+        await site.play(test)
+    assert events == usual * 2
+    assert "after_commit" not in caplog.text
+
+
+@pytest.mark.parametrize("listens", [False, True])
+@pytest.mark.parametrize("commit", [Session.commit, lambda db: db.begin_nested().commit()])
+@pytest.mark.parametrize("driver", ["psycopg"])
+async def test_an_early_commit_gets_one_warning_if_after_commit_has_listeners(site, caplog, commit, listens):
+    if listens:
+        sa.event.listen(site.sessions, "after_commit", lambda _: None)
+    site.on(lambda db, _: commit(db))
+    async with site.test_bus() as test:
+        await test.publish("in", "first")
+        await site.play(test)
+    assert caplog.text.count("the listeners of after_commit run only once") == listens
+
+
+@pytest.mark.parametrize("driver", ["psycopg_async", "psycopg"])
+async def test_a_refused_commit_fails_the_call_and_runs_no_listener(site):
+    committed = []
+
+    def work(db, record):
+        sa.event.listen(db, "after_commit", lambda _: committed.append(record.attempt))
+        db.execute(sa.text("ALTER TABLE effects ADD UNIQUE (name) DEFERRABLE INITIALLY DEFERRED"))
+        db.add_all([Effect(name="1"), Effect(name=str(record.attempt))])
+
+    site.on(work)
+    async with site.test_bus() as test:
+        await site.play(test)
+    assert (site.rows(), committed) == (["1", "2"], [2])
+
+
+@pytest.mark.parametrize("driver", ["psycopg_async", "psycopg"])
+async def test_a_rollback_after_a_lost_connection_is_no_second_session(site, caplog):
+    def work(db, record):
+        with suppress(sa.exc.DBAPIError):
+            db.execute(sa.text("SELECT pg_terminate_backend(pg_backend_pid())"))
+        db.rollback()
+        db.add(Effect(name=f"call {record.attempt}"))
+
+    site.on(work)
+    async with site.test_bus() as test:
+        await site.play(test)
+    assert site.rows() == ["call 1"]
+    assert "second session" not in caplog.text
 
 
 async def test_an_after_commit_listener_may_query_in_another_session(site, caplog):

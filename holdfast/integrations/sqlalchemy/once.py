@@ -6,7 +6,7 @@ import logging
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any
 
 from sqlalchemy import Connection, Engine, event
@@ -37,7 +37,7 @@ class Once:
     ) -> None:
         self.database = database
         self._sessions, self._engine, self._inbox = sessions, engine, inbox
-        self._has_warned = False
+        self._warned: set[str] = set()
         self._watched = lru_cache(maxsize=1)(watched)
 
     def run(self, context: Context, call: Callable[[Any], Any]) -> Any:
@@ -63,9 +63,20 @@ class Once:
                 marked.commit()
 
     def _marked(self, session: Session, connection: Connection, context: Context) -> MarkedSession:
-        return MarkedSession(
-            session, connection, context, lambda: self._inbox.begin(connection, context.record)
-        )
+        def mark_again() -> bool:
+            token = _running.set([])  # Replacing a lost connection opens no second session.
+            try:
+                return self._inbox.begin(connection, context.record)
+            finally:
+                _running.reset(token)
+
+        return MarkedSession(session, connection, context, mark_again, partial(self._warn, context.group))
+
+    def _warn(self, group: str, text: str) -> None:
+        """Log a warning with the handler's stack, once."""
+        if text not in self._warned:
+            self._warned.add(text)
+            logger.warning("group %s: %s", group, text, stack_info=True)
 
     @contextmanager
     def _as_running(self, context: Context) -> Iterator[None]:
@@ -117,11 +128,8 @@ def warn_of_second_connections(engine: Engine) -> None:
 
 def _checked_out(*_: object) -> None:
     for once, group in _running.get(()):
-        if not once._has_warned:
-            once._has_warned = True
-            logger.warning(
-                "group %s: the handler opens a second session or connection. Its writes and events are "
-                "outside of once=, so a retry repeats them. Pass the handler's own session to this code",
-                group,
-                stack_info=True,
-            )
+        once._warn(
+            group,
+            "the handler opens a second session or connection. Its writes and events are outside of once=, "
+            "so a retry repeats them. Pass the handler's own session to this code",
+        )

@@ -5,6 +5,9 @@ PostgreSQL a savepoint costs two round trips, and most handlers call neither met
 first transaction has no savepoint: its ``commit`` does nothing, and after its ``rollback`` the mark is
 inserted again.
 
+The real commit happens inside the session's last ``commit``, just before the listeners of ``after_commit``.
+So the session's events come in their usual order, and ``after_transaction_end`` follows those listeners.
+
 Adding listeners to each call's session and connection would take a seventh of the call's processor time. So
 the listeners stand on the class ``Session`` and on a copy of the engine, and find the call by an attribute.
 """
@@ -34,6 +37,11 @@ _AFTER_END = (
     "the handler's transaction is committed, so its session runs no more SQL: open another session in the "
     "listener of after_commit"
 )
+_EARLY_COMMIT = (
+    "the handler commits its session or a savepoint, but the listeners of after_commit run only once, when "
+    "the handler has returned. They miss any work that another listener has cleared or replaced by then. "
+    "Call flush() instead of commit(), or put an event and do that work in the event's handler"
+)
 #: A handler's session and connection have their ``MarkedSession`` under this name.
 _WATCHER = "_holdfast_watcher"
 
@@ -45,12 +53,19 @@ class MarkedSession:
         session: a new session, bound to ``connection``.
         connection: comes from a ``watched`` engine, and has inserted the mark in its open transaction.
         mark: inserts the mark again, and tells whether it is new.
+        warn: logs a warning about the handler, unless it has logged that warning before.
     """
 
     def __init__(
-        self, session: Session, connection: Connection, context: Context, mark: Callable[[], bool]
+        self,
+        session: Session,
+        connection: Connection,
+        context: Context,
+        mark: Callable[[], bool],
+        warn: Callable[[str], None],
     ) -> None:
         self._session, self._connection, self._context, self._mark = session, connection, context, mark
+        self._warn = warn
         self._dialect = connection.dialect.name
         self._is_postgres = self._dialect == "postgresql"
         session.autobegin = True
@@ -60,7 +75,9 @@ class MarkedSession:
         self._fault: str | None = None
         #: This object itself uses the connection, so the checks let it pass.
         self._is_own_work = False
-        self._is_committed = False
+        self._has_returned = self._is_committed = False
+        #: The error of the real commit or of a listener, which waits until the session's commit has ended.
+        self._failure: BaseException | None = None
         setattr(session, _WATCHER, self)
         setattr(connection, _WATCHER, self)
         for name in ("close", "reset", "invalidate"):  # SQLAlchemy has no event for these.
@@ -77,20 +94,15 @@ class MarkedSession:
         """
         if self._fault is not None:
             raise DatabaseError(self._fault)
-        self._session.expire_on_commit = False  # Listeners may read the objects, as in any `after_commit`.
-        self._session.commit()
-        if not self._has_mark:
-            raise DatabaseError(_ENDS)
-        if self._is_postgres and not self._is_known_sound():
-            # This query fails if the handler has caught an error. COMMIT would roll back silently.
-            self._connection.exec_driver_sql("SELECT 1")
-        self._is_own_work = True
-        self._connection.commit()
-        # Nothing would commit a listener's further statements, so they are refused.
-        self._is_own_work, self._is_committed = False, True
+        self._session.expire_on_commit = False  # The objects stay readable for an `around`.
+        self._has_returned = True
         try:
-            self._after_commit(self._session)
+            self._session.commit()
+            if self._failure is not None:
+                raise self._failure
         except Exception:
+            if not self._is_committed:
+                raise
             # The error must not fail the call, because the inbox would skip the retry.
             text = (
                 "group %s: an after_commit listener of %s failed, and will not run again, because the "
@@ -110,9 +122,30 @@ class MarkedSession:
         return getattr(info, "transaction_status", None) == _SOUND
 
     def _note_commit(self) -> None:
-        """Give the session savepoints from now on, because a rollback must keep the committed work."""
-        if not self._session.in_nested_transaction():
+        """Act in place of the listeners of ``after_commit``. Only the session's last commit is real."""
+        is_outermost = not self._session.in_nested_transaction()
+        if is_outermost:
+            # From now on, a rollback must keep the committed work.
             self._session.join_transaction_mode = "create_savepoint"
+        if is_outermost and self._has_returned:
+            try:
+                self._commit_connection()
+                self._after_commit(self._session)
+            except BaseException as error:  # noqa: BLE001  (it would leave the session's transaction open)
+                self._failure = error
+        elif self._after_commit:
+            self._warn(_EARLY_COMMIT)
+
+    def _commit_connection(self) -> None:
+        if not self._has_mark:
+            raise DatabaseError(_ENDS)
+        if self._is_postgres and not self._is_known_sound():
+            # This query fails if the handler has caught an error. COMMIT would roll back silently.
+            self._connection.exec_driver_sql("SELECT 1")
+        self._is_own_work = True
+        self._connection.commit()
+        # Nothing would commit a listener's further statements, so they are refused.
+        self._is_own_work, self._is_committed = False, True
 
     def _mark_again(self, session: Session, ended: SessionTransaction) -> None:
         """Insert the mark again if a rollback without a savepoint has removed it."""
