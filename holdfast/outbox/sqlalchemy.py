@@ -87,17 +87,19 @@ class SqlAlchemyOutbox(Rows):
         """Store a record for publishing after the commit. The arguments are those of ``Client.publish``.
 
         The call first flushes the session, as a query would. The flush locks the rows that you changed, so
-        records about one row are published in commit order.
+        records about one row are published in commit order. It also gives a new object its id before
+        ``value`` is encoded. For an argument such as ``key=order.id``, flush yourself first.
 
         Raises:
             InvalidArgumentError, RecordTooLargeError: the record is invalid or too large.
             DatabaseError: the session is in AUTOCOMMIT.
         """
-        row = self.row(topic, value, key, headers, idempotency_key, timestamp)
 
         def work(connection: Connection) -> None:
             self._dialect(connection)
             check_transaction(connection)
+            _load_expired_columns(value)
+            row = self.row(topic, value, key, headers, idempotency_key, timestamp)
             execute(connection, self._put_sql, row)
 
         return through(session, work, flush=True)
@@ -123,3 +125,15 @@ class SqlAlchemyOutbox(Rows):
 
     def _change(self, connection: Any, text: str, values: Mapping[str, Any]) -> None:
         execute(connection, text, values)
+
+
+def _load_expired_columns(value: object) -> None:
+    """Load the columns of a mapped object that a flush or commit has expired, which SQLModel would omit."""
+    from sqlalchemy import inspect  # noqa: PLC0415
+    from sqlalchemy.orm import InstanceState  # noqa: PLC0415
+
+    state = inspect(value, raiseerr=False)
+    if isinstance(state, InstanceState) and state.persistent:
+        for column in state.mapper.column_attrs:
+            if column.key in state.expired_attributes and not column.deferred:
+                getattr(value, column.key)

@@ -5,7 +5,15 @@ import asyncio
 import pytest
 import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import async_scoped_session, async_sessionmaker, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
+from sqlalchemy.orm import (
+    DeclarativeBase,
+    Mapped,
+    MappedAsDataclass,
+    Session,
+    mapped_column,
+    scoped_session,
+    sessionmaker,
+)
 
 from holdfast import Record
 from holdfast.inbox import SqlAlchemyInbox
@@ -118,3 +126,17 @@ def test_put_works_in_the_events_of_a_flush(engine, event):
         db.add(Order(id=1))
         outbox.put(db, "orders", b"v")
         assert db.scalars(BODIES).all() == [b"from the event", b"v"]
+
+
+def test_put_encodes_an_object_after_the_flush_has_given_it_an_id(engine):
+    class Dataclasses(MappedAsDataclass, DeclarativeBase):
+        pass
+
+    class Placed(Dataclasses):
+        __tablename__ = "orders"
+        id: Mapped[int] = mapped_column(primary_key=True, init=False)
+
+    with Session(engine) as db:
+        db.add(order := Placed())
+        outbox.put(db, "orders", order)
+        assert db.scalars(BODIES).all() == [b'{"id":1}']
