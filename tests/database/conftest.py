@@ -8,6 +8,7 @@ from holdfast.chaos.postgres import MISSING, Postgres, find
 
 #: These drivers are no dependencies of the project, so they are tested where somebody has installed them.
 OPTIONAL = [name for name in ("asyncpg", "psycopg2") if find_spec(name)]
+POSTGRES_DRIVERS = ["psycopg_async", "psycopg", *OPTIONAL]
 
 
 @pytest.fixture(scope="package")
@@ -18,7 +19,7 @@ def postgres():
         yield server
 
 
-@pytest.fixture(params=["psycopg_async", "psycopg", "aiosqlite", "pysqlite", *OPTIONAL])
+@pytest.fixture(params=[*POSTGRES_DRIVERS, "aiosqlite", "pysqlite"])
 def driver(request):
     return request.param
 
