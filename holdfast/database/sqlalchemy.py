@@ -28,7 +28,9 @@ def of_dialect(connection: Connection, known: Mapping[str, _S]) -> _S:
     """
     found = known.get(connection.dialect.name)
     if found is None:
-        raise DatabaseError(f"{connection.dialect.name}: this is for {' and '.join(known)}")
+        raise DatabaseError(
+            f"{connection.dialect.name} is not supported: an outbox or inbox needs PostgreSQL or SQLite"
+        )
     return found
 
 

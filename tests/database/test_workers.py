@@ -149,3 +149,9 @@ async def test_a_forked_child_keeps_no_connection_of_its_worker(site):
         await test.settle()
     assert dropped == [2], "the relay's connection and the handler's"
     assert site.rows() == ["after", "before"]
+
+
+def test_mysql_gets_a_warning_before_any_table_is_created(caplog):
+    engine = sa.create_engine("mysql+pymysql://", module=Mock(paramstyle="format"))
+    Database(sessionmaker(engine), sa.MetaData())
+    assert "mysql is not supported" in caplog.text

@@ -215,7 +215,7 @@ def test_sqlalchemy_that_commits_by_itself_is_refused(tmp_path: Path) -> None:
 
 def test_sqlalchemy_on_another_database_is_refused() -> None:
     engine = sqlalchemy.create_mock_engine("mysql://", lambda *_: None)
-    with pytest.raises(DatabaseError, match="mysql: this is for postgresql and sqlite"):
+    with pytest.raises(DatabaseError, match=r"mysql is not supported: .* PostgreSQL or SQLite"):
         of_dialect(engine, SqlAlchemyInbox("ledger")._sql)  # type: ignore[arg-type]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -25,9 +26,11 @@ from holdfast.integrations.sqlalchemy.relaying import OwnOutbox, watching
 from holdfast.outbox.relay import Relay
 from holdfast.outbox.sqlalchemy import SqlAlchemyOutbox
 
+logger = logging.getLogger("holdfast.integrations")
+
 
 class Database(SqlAlchemyOutbox):
-    """Keeps an outbox and an inbox in your PostgreSQL or SQLite database.
+    """Keeps an outbox and an inbox in your PostgreSQL or SQLite database. MySQL is not supported.
 
     ``put`` stores an event in your transaction. ``once=database`` gives a handler a session whose writes
     happen once. ``bus.include(database)`` makes a worker relay the events, in strict order.
@@ -62,6 +65,12 @@ class Database(SqlAlchemyOutbox):
         self._now: Callable[[], float] = time.time
         #: The group that reads each topic, by the name of its inbox and the topic.
         self._readers: dict[tuple[str, str], str] = {}
+        if isinstance(engine := sessions.kw.get("bind"), Engine | AsyncEngine):
+            try:
+                self._dialect(engine)
+            except DatabaseError as error:
+                # This is only a warning, because the program may still bind another engine.
+                logger.warning("this Database cannot work with its engine: %s", error)
 
     def inbox(self, name: str | None = None, *, keep: float | str | timedelta | None = None) -> Inbox:
         """Return a value for ``once=`` whose marks have another name than the group, or their own ``keep``.
