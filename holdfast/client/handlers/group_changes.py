@@ -41,8 +41,9 @@ def unsafe_change(group: str, has: GroupDefinition, wanted: GroupDefinition) -> 
         if getattr(old, option) != getattr(new, option):
             return Difference(option, getattr(old, option), getattr(new, option)), (
                 f"that is fixed for the life of a group. Give the handler {option}={getattr(old, option)!r} "
-                "or a new group, or stop all workers "
-                f"and delete the group with its positions: holdfast group delete {group}"
+                "or a new group. Or stop all workers, delete the group, and run the command that the "
+                f"deletion prints, with the new {option}; without that last step, the handler gets all old "
+                f"records again: holdfast group delete {group}"
             )
     if wanted.HasField("where") and wanted.where != has.where:
         return Difference("where", has.where, wanted.where), (
