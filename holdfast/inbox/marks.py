@@ -120,6 +120,14 @@ class Marks:
         marked = yield from _inserting(sql.begin, sql.begin_limited, values, sighting)
         if not marked and (horizon := (yield sql.refusing, own)) is not None:
             raise self._expired(record, horizon + 1)
+        if sighting is not None and (written := sighting.watch.written) is not None:
+            ours = written.setdefault((self.table, self.consumer), set())
+            place = (*record[:3], record.append_time_us)
+            if marked:
+                ours.update((place, _origin(record)))
+            elif place not in ours:
+                self._warn_of_earlier_test(record)
+                return False
         if marked and (original := self.mark(record)) != own:
             marked = yield from _inserting(sql.mark_origin, sql.mark_origin_limited, original, sighting)
             if not marked and not record.replay:
@@ -170,6 +178,14 @@ class Marks:
                 "handle this record again, publish it as a new record (said up to ten times a minute)"
             )
             logger.warning(text, self.consumer, format_place(*_origin(record)[:3]))
+
+    def _warn_of_earlier_test(self, record: Record) -> None:
+        text = (
+            "inbox %r skips %s because of a mark that this TestBus has not written. An earlier test has "
+            "probably left it, because every TestBus starts at the same time and offset. Empty the table %s "
+            "between tests"
+        )
+        logger.warning(text, self.consumer, format_place(*record[:3]), self.table)
 
     def _count_skip(self, record: Record) -> None:
         now = self._now()

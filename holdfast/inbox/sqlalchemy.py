@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -121,6 +121,14 @@ class SqlAlchemyInbox(Marks):
             return _run(connection, self._pruning(of_dialect(connection, self._sql), every))
 
         return through(session, work)
+
+    def _forget(self, connection: Connection, marks: Iterable[tuple[str, int, int, int]]) -> None:
+        """Delete the marks of a ``TestBus``, so that records at the same places count as new."""
+        if connection.dialect.name == "postgresql":
+            # The test's own open transaction may hold a lock, and cannot end while the test waits here.
+            connection.exec_driver_sql("SET LOCAL lock_timeout = '1s'")
+        for mark in marks:
+            execute(connection, of_dialect(connection, self._sql).forget, self._at(*mark))
 
 
 def _run(connection: Connection, steps: Steps[_T]) -> _T:

@@ -97,8 +97,13 @@ DELETE FROM {{table}} AS mark WHERE {_OLD} AND EXISTS (
     SELECT 1 FROM {_HORIZONS} AND horizon.off >= mark.off AND horizon.append_us >= mark.append_us
 )
 """
+# If the mark was pruned, a horizon may stand at its place.
+_FORGET = """
+DELETE FROM {table} WHERE consumer = :consumer AND topic = :topic
+AND part IN (:part, -1 - CAST(:part AS integer)) AND off = :off AND append_us = :append_us
+"""
 _INSERTS = (_BEGIN, _MARK_ORIGIN)
-_STEPS = (*_INSERTS, _REFUSING, _OF_ORIGINAL, _ADD_HORIZON, _DROP_HORIZONS, _PRUNE)
+_STEPS = (*_INSERTS, _REFUSING, _OF_ORIGINAL, _ADD_HORIZON, _DROP_HORIZONS, _PRUNE, _FORGET)
 
 
 class Statements(NamedTuple):
@@ -112,6 +117,7 @@ class Statements(NamedTuple):
     add_horizon: str
     drop_horizons: str
     prune: str
+    forget: str
     #: These two also take ``wait_ms``. SQLite ignores it, because there one writer blocks all others anyway.
     begin_limited: str
     mark_origin_limited: str

@@ -132,7 +132,7 @@ async def test_a_rollback_before_any_commit_keeps_the_mark(site, fault):
     async with site.test_bus() as test:
         await site.play(test)
         assert test.attempts("g") == [1, 1]
-    assert (site.rows(), site.marks()) == (["a"], ["g"])
+        assert (site.rows(), site.marks()) == (["a"], ["g"])
 
 
 @pytest.mark.parametrize("driver", ["psycopg_async", "psycopg"])
@@ -319,7 +319,7 @@ async def test_a_second_engine_is_refused(site):
     async with site.test_bus() as test:
         await site.play(test)
         assert "covers one connection" in test.dead_letters("dead")[0].errors[-1][1]
-    assert site.rows() == site.marks() == []
+        assert site.rows() == site.marks() == []
 
 
 @pytest.mark.parametrize("opens", [False, True])

@@ -62,9 +62,9 @@ async def test_a_handler_bills_once(sessions, block, inbox):
         await test.settle()
         await bus.seek_group("billing", to="earliest")
         await test.advance(70)
-    async with sessions() as db:
-        rows = await db.execute(text("SELECT cents, consumer FROM invoices, holdfast_inbox"))
-        assert rows.all() == [(5, inbox)]
+        async with sessions() as db:
+            rows = await db.execute(text("SELECT cents, consumer FROM invoices, holdfast_inbox"))
+            assert rows.all() == [(5, inbox)]
 
 
 async def test_a_second_database_relays_the_rows_of_the_first(sessions):

@@ -23,6 +23,7 @@ from holdfast.client.model.handler_errors import ParkRecord
 from holdfast.client.model.types import Record
 from holdfast.common.held_marks import HELD_MARK
 from holdfast.common.log_limit import LogLimit
+from holdfast.common.written_marks import WrittenMarks
 from holdfast.text.advice_log import advice_logger
 from holdfast.text.plain_text import plain
 
@@ -81,6 +82,8 @@ class InboxWatch:
         #: The number of skipped records of the replay, and that number at the last warning.
         self._skipped = self._reported = 0
         self._skip_advice = ""
+        #: Inboxes note their new marks here. It is None outside of a ``TestBus``.
+        self.written: WrittenMarks | None = None
 
     def find(self, record: Record) -> Sighting | None:
         """Find the running call of this delivery of a record."""

@@ -13,8 +13,10 @@ from sqlalchemy import Connection, Engine, event
 from sqlalchemy.orm import Session
 
 from holdfast import Context
+from holdfast.common.written_marks import WrittenMarks
 from holdfast.inbox.once import HANDLED, await_once, call_once
 from holdfast.inbox.sqlalchemy import SqlAlchemyInbox
+from holdfast.integrations.sqlalchemy.engines import in_transaction
 from holdfast.integrations.sqlalchemy.sessions import MarkedSession, watched
 
 logger = logging.getLogger("holdfast.integrations")
@@ -48,6 +50,16 @@ class Once:
         """Delete the old marks below the group's offsets."""
         with self._engine().begin() as connection:
             self._inbox.prune(connection, offsets)
+
+    async def forget(self, written: WrittenMarks) -> None:
+        """Delete this inbox's marks among ``written``, from the database and from ``written``."""
+        inbox = self._inbox
+        if marks := list(written.pop((inbox.table, inbox.consumer), ())):
+            try:
+                await in_transaction(self._engine(), lambda connection: inbox._forget(connection, marks))
+            except Exception as error:  # noqa: BLE001  (the test may have locked or dropped its database)
+                text = "the TestBus cannot delete its marks, so empty the table %s before the next test: %s"
+                logger.warning(text, inbox.table, getattr(error, "orig", error))
 
     @contextmanager
     def _transaction(self, context: Context) -> Iterator[Any]:

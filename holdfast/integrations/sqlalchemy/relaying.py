@@ -15,6 +15,7 @@ from sqlalchemy.ext.asyncio import AsyncEngine
 from holdfast.common.tasks import cancel
 from holdfast.database.errors import DatabaseError, sqlstate_of
 from holdfast.integrations.connections import SESSION, shares_sessions
+from holdfast.integrations.sqlalchemy.engines import in_transaction
 from holdfast.outbox.sqlalchemy import SqlAlchemyOutbox
 
 logger = logging.getLogger("holdfast.integrations")
@@ -104,11 +105,4 @@ async def _oldest_row(engine: Engine | AsyncEngine, table: str) -> int | None:
     def read(connection: Connection) -> int | None:
         return connection.exec_driver_sql(f"SELECT min(id) FROM {table} WHERE failed IS NULL").scalar()
 
-    def connect_and_read(plain: Engine) -> int | None:
-        with plain.connect() as connection:
-            return read(connection)
-
-    if isinstance(engine, Engine):
-        return await asyncio.to_thread(connect_and_read, engine)
-    async with engine.connect() as connection:
-        return await connection.run_sync(read)
+    return await in_transaction(engine, read)
