@@ -100,7 +100,7 @@ def test_a_worker_waits_for_its_topic_and_says_so_once(defined, caplog, client_c
             assert (await bus.topic("dead")).partitions == 5
 
     play(story)
-    assert caplog.text.count("waits for topic late, which does not exist. Apply your set-up file") == 1
+    assert caplog.text.count("waits for topic late, which does not exist. If another service owns") == 1
     assert client_count("holdfast.handler.topic_waits") == caplog.text.count("waits for topic")
 
 

@@ -208,8 +208,9 @@ class GroupSetup:
     def _warn_of(self, topic: str) -> None:
         if self._is_due(topic):
             text = (
-                "group %s: handler %s waits for topic %s, which does not exist. Apply your set-up file if "
-                "you have one, or else run: holdfast topic create %s"
+                "group %s: handler %s waits for topic %s, which does not exist. If another service owns "
+                "the topic, deploy that service. Otherwise apply your set-up file, or without one run: "
+                "holdfast topic create %s"
             )
             logger.warning(text, self._group, self._handler.name, topic, topic)
             if (metrics := client_metrics()) is not None:
