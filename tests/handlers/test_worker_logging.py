@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from holdfast.integrations.running.command import configure_logging
+from holdfast.integrations.running.logs import configure_logging
 
 
 @pytest.mark.parametrize("kind", ["prints", "has a higher level", "filters", "discards"])

@@ -67,7 +67,8 @@ def run(
     Example: holdfast run app:bus --workers 4 --health :8080
     """
     from holdfast.contexts.target import PROJECT
-    from holdfast.integrations.running.command import configure_logging, run_reloading, run_worker
+    from holdfast.integrations.running.command import run_reloading, run_worker
+    from holdfast.integrations.running.logs import configure_logging
     from holdfast.integrations.running.probes import parse_health
 
     again = shell.command(

@@ -16,10 +16,10 @@ import holdfast
 from holdfast.common.members import Address
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.extras import needs_extra
+from holdfast.integrations.running.logs import configure_logging, log_handler
 from holdfast.integrations.running.probes import parse_health, serve_probes
 from holdfast.integrations.running.start import WorkerStart
 from holdfast.integrations.running.supervisor import CHANNEL, Supervisor
-from holdfast.text.log_format import JsonFormatter, TextFormatter
 
 logger = logging.getLogger("holdfast.run")
 
@@ -57,7 +57,7 @@ def run_worker(
     with WorkerStart(address) if channel is None else WorkerStart(None, int(channel), grace) as start:
         # The program may configure logging later. Until then, warnings use the worker's own log format.
         start.callback(setattr, logging, "lastResort", logging.lastResort)
-        logging.lastResort = _log_handler(as_json=as_json)
+        logging.lastResort = log_handler(as_json=as_json)
         with start.waiting_for_brokers():
             bus = load()
         configure_logging(log_level, as_json=as_json)
@@ -98,32 +98,6 @@ def _supervise(workers: int, grace: float, address: Address | None) -> int:
             port = probes.enter_context(serve_probes(address, supervisor.status))
             logger.info("serving /healthz and /readyz on port %d", port)
         return supervisor.run()
-
-
-def _log_handler(*, as_json: bool) -> logging.Handler:
-    handler = logging.StreamHandler()
-    handler.setFormatter(JsonFormatter() if as_json else TextFormatter())
-    return handler
-
-
-def configure_logging(level: str, *, as_json: bool) -> None:
-    """Log to standard error, unless the program has configured logging."""
-    handler = _log_handler(as_json=as_json)
-    handler.addFilter(_is_unprinted)
-    logging.basicConfig(level=level.upper(), handlers=[handler])
-    logging.captureWarnings(capture=True)
-
-
-def _is_unprinted(record: logging.LogRecord) -> bool:
-    """Tell whether no handler below the root logger has printed a record to standard output or error."""
-    source = logging.getLogger(record.name)
-    while source.parent is not None:
-        for handler in source.handlers:
-            prints = isinstance(handler, logging.StreamHandler) and handler.stream in (sys.stdout, sys.stderr)
-            if prints and record.levelno >= handler.level and handler.filter(record):
-                return False
-        source = source.parent
-    return True
 
 
 def run_reloading(function: str, arguments: list[str], grace: float) -> None:

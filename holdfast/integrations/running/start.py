@@ -15,9 +15,10 @@ from typing import Any
 import holdfast
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.members import Address
-from holdfast.common.opening import JOINED, OPENER, Attempt
+from holdfast.common.opening import JOINED, OPENER, PREPARED, Attempt
 from holdfast.common.worker_states import WorkerState, WorkerStatus
 from holdfast.errors import HoldfastError, UnavailableError
+from holdfast.integrations.running.logs import enable_loggers
 from holdfast.integrations.running.probes import serve_probes
 from holdfast.integrations.running.supervisor import answer_supervisor, start_reporter
 from holdfast.text.plain_text import plain
@@ -42,6 +43,8 @@ class WorkerStart(ExitStack):
         self._report_sound_start = start_reporter()
         # A record can end the process before the supervisor's next request, so each join checks the status.
         self.callback(JOINED.reset, JOINED.set(self._current_status))
+        # The lifespan may configure logging too.
+        self.callback(PREPARED.reset, PREPARED.set(enable_loggers))
         self.push(self._excuse_outage)
 
     def serve(self) -> int | None:
@@ -96,6 +99,7 @@ class WorkerStart(ExitStack):
     async def _open(self, attempt: Attempt) -> Any:
         # Start the health server only now, because gevent's patches at import would break a running server.
         self.serve()
+        enable_loggers()  # The program's import may still be under way.
         warnings = LogLimit(1)
         while True:
             try:
