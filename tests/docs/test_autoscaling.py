@@ -1,0 +1,38 @@
+"""The manual's query for KEDA gives one number, also while the leader changes."""
+
+import json
+import subprocess
+
+import pytest
+import yaml
+
+from tests.docs.guide import blocks
+from tests.support.prometheus import needs_promtool
+
+
+def busy(broker, values, group="invoices", namespace="default"):
+    labels = f'instance="{broker}",group="{group}",namespace="{namespace}"'
+    return {"series": f"holdfast_group_handlers_busy{{{labels}}}", "values": values}
+
+
+@needs_promtool
+@pytest.mark.slow
+def test_the_query_counts_the_handlers_of_one_group_once_through_changes_of_leader(tmp_path):
+    scaled = yaml.safe_load(blocks("operate/kubernetes.md", "Autoscale workers with KEDA", "yaml")[0])
+    query = scaled["spec"]["triggers"][0]["metadata"]["query"]
+    series = [
+        # The first two leaders overlap for one scrape, and the third follows after a gap.
+        busy("n1", "48 48 48 stale"),
+        busy("n2", "_ _ 48 48 stale"),
+        busy("n3", "_ _ _ _ _ _ 48 48"),
+        busy("n1", "99+0x7", group="mail"),
+        busy("n1", "99+0x7", namespace="staging"),
+    ]
+    asked = [
+        {"expr": query, "eval_time": f"{seconds}s", "exp_samples": [{"labels": "{}", "value": 48}]}
+        for seconds in range(15, 120, 15)
+    ]
+    path = tmp_path / "promtool.yml"
+    test = {"interval": "15s", "input_series": series, "promql_expr_test": asked}
+    path.write_text(json.dumps({"evaluation_interval": "15s", "tests": [test]}))
+    subprocess.run(["promtool", "test", "rules", path], timeout=60, check=True)
