@@ -17,7 +17,8 @@ from holdfast.testing import TestBus
 
 pytestmark = pytest.mark.slow
 
-GUIDE = (Path(__file__).resolve().parents[2] / "docs/build/exactly-once.md").read_text()
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+GUIDE = (DOCS / "build/exactly-once.md").read_text() + (DOCS / "operate/upgrading.md").read_text()
 BLOCKS = dict(re.findall(r"(?s)<!-- run: (\w+) -->\n *```python\n(.*?)```", GUIDE))
 
 
