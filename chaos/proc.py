@@ -16,6 +16,11 @@ def proportional_bytes(pid: int) -> int:
     return _number(pid, "smaps_rollup", "Pss:") * 1024
 
 
+def read_bytes(pid: int) -> int:
+    """Return the bytes that a process has caused to be read from disk."""
+    return _number(pid, "io", "read_bytes:")
+
+
 def written_bytes(pid: int) -> int:
     """Return the bytes that a process has caused to be written to disk."""
     return _number(pid, "io", "write_bytes:")

@@ -28,6 +28,7 @@ ORDER = (
     "partition-bridge",
     "slow-network",
     "slow-disk",
+    "cold-data",
     "full-disk",
     "clock-skew",
     "overload",

@@ -1,4 +1,4 @@
-"""Keeps the page cache of the brokers' data at a constant size while a drill compares speeds.
+"""Evicts the brokers' data from the page cache, or keeps the cache's size constant during a flood.
 
 A flood writes many gigabytes, so the cache keeps taking memory that was not used before. In a virtual
 machine, the host has to supply each such page first. That slows the brokers by up to a third for seconds at a
@@ -24,7 +24,7 @@ _INTERVAL_S = 0.5
 @asynccontextmanager
 async def bounded_page_cache(target: Target) -> AsyncIterator[None]:
     """Evict the brokers' older data from the page cache while the block runs."""
-    files = [file for node in target.nodes for file in target.data_dir(node).rglob("data.mdb")]
+    files = _data_files(target)
 
     async def keep_evicting() -> None:
         while True:
@@ -48,3 +48,16 @@ def evict_older_pages(files: Sequence[Path]) -> None:
                 older = os.fstat(opened.fileno()).st_size - KEPT_BYTES
                 if older > 0:
                     os.posix_fadvise(opened.fileno(), 0, older, os.POSIX_FADV_DONTNEED)
+
+
+def evict_data(target: Target) -> None:
+    """Evict the brokers' data files, except for the pages that a running broker has mapped."""
+    if sys.platform == "linux":
+        for file in _data_files(target):
+            with file.open("rb") as opened:
+                os.fsync(opened.fileno())
+                os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def _data_files(target: Target) -> list[Path]:
+    return [file for node in target.nodes for file in target.data_dir(node).rglob("data.mdb")]

@@ -117,7 +117,7 @@ class Drill:
     needs: ClassVar[frozenset[str]] = frozenset()
     settings: ClassVar[Mapping[str, str]] = {}
     plan: ClassVar[LoadPlan] = LoadPlan()
-    size: ClassVar[int] = 3
+    size: int = 3
     #: A run fails if it reports no step for this long. With None, the drill itself must notice a stall.
     limit_seconds: float | None = 120.0
 

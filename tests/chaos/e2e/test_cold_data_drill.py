@@ -1,0 +1,36 @@
+"""The drill ``cold-data``, small. A busy machine can miss the drill's times, so tests judge its counts."""
+
+import asyncio
+
+import pytest
+
+from holdfast.chaos import released
+from holdfast.chaos.drills.cold_data import ColdData
+from holdfast.chaos.drills.stage import perform
+from holdfast.chaos.drills.target import LocalTarget
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+
+@pytest.fixture
+def drill(tmp_path, monkeypatch):
+    def run(**options):
+        for name, value in options.items():
+            monkeypatch.setenv(f"DRILL_{name.upper()}", str(value))
+        cold = ColdData()
+        outcome = asyncio.run(perform(cold, LocalTarget(tmp_path, cold.size), tmp_path, print))
+        broken = {each.promise for each in outcome.violations}
+        if outcome.skipped or "data-is-cold" in broken:
+            pytest.skip(outcome.skipped or "the temporary folder is on no disk")
+        return outcome.facts, broken - {"live-clients-are-served", "step-ends-in-time"}
+
+    return run
+
+
+@pytest.mark.release
+@pytest.mark.usefixtures("released_tree")
+def test_the_drill_sees_that_release_1_0_reads_too_much(drill, monkeypatch):
+    monkeypatch.setattr("holdfast.chaos.drills.cold.verdict._WHOLE_RECORD_BYTES", 100_000)
+    level = released.LEVEL_OF[released.FIRST_STABLE]
+    _, broken = drill(mb=200, brokers=1, level=level, upgrade=0, steps="scattered")
+    assert broken == {"reads-are-bounded"}
