@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -30,7 +30,7 @@ async def delayed_of_key(
     """Search those of the topics that the caller may read for the delayed records of a key."""
     found: list[Delayed] = []
 
-    async def search(name: str) -> None:
+    async def search(name: str, _advanced: Callable[[], None]) -> None:
         with suppress(FailedPreconditionError):  # The cluster's feature level has no delays.
             found.extend(await bus.delayed(name, MAX_RECORDS + 1, key=key, timeout=timeout))
         found[:] = sorted(found, key=lambda each: each.due_at)[: MAX_RECORDS + 1]

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import aclosing
 from datetime import datetime
+from functools import partial
 from heapq import nlargest
 from typing import NamedTuple
 
@@ -16,7 +18,8 @@ from holdfast.text.sizes import counted
 
 #: A timeline shows the latest records. Each topic has its own limit, so that a busy topic hides no other.
 MAX_PER_TOPIC, MAX_RECORDS = 20, 100
-MAX_SECONDS = 20.0
+#: A search has no overall limit, because old records may have to come from a slow disk.
+STALL_SECONDS = 20.0
 _TOPICS_NAMED = 5
 
 
@@ -44,42 +47,62 @@ class Timeline(NamedTuple):
 
 
 async def key_timeline(
-    bus: Client, key: bytes, start: datetime | Cut | str | int, timeout: float | None = None
+    bus: Client,
+    key: bytes,
+    start: datetime | Cut | str | int,
+    timeout: float | None = None,
+    on_progress: Callable[[int, int], object] | None = None,
 ) -> Timeline:
     """Search all topics for a key's records that were appended from ``start`` on, and for its delayed ones.
+
+    Args:
+        on_progress: is called with the number of records searched and the estimated total.
 
     Raises:
         InvalidArgumentError: the key is empty, or ``start`` is an offset.
     """
     if not key or isinstance(start, int):
         raise InvalidArgumentError("a search of all topics needs a key, and starts at a time such as 1d")
-    # Small topics go first, so that the time limit leaves only the largest ones unfinished.
+    # Small topics go first, so that they are finished if the search stalls in a large one.
     topics = sorted(await bus.topics(timeout=timeout), key=lambda it: sum(p.bytes for p in it.partition_info))
     found: dict[str, list[Entry]] = {topic.name: [] for topic in topics}
     # Delayed records go first, so that a record that becomes due between the two searches is not missed.
     delayed = await delayed_of_key(bus, key, list(found), timeout)
     matched = 0
     trimmed: set[str] = set()
+    # Until a topic's replay has begun, all of its records count.
+    counts = {it.name: (0, sum(part.records for part in it.partition_info)) for it in topics}
+    searched, total = 0, sum(size for _, size in counts.values())
 
-    async def search(topic: str) -> None:
+    def count(topic: str, done: int, size: int) -> None:
+        nonlocal searched, total
+        searched, total = searched + done - counts[topic][0], total + size - counts[topic][1]
+        counts[topic] = done, size
+        if on_progress is not None:
+            on_progress(searched, total)
+
+    async def search(topic: str, advanced: Callable[[], None]) -> None:
         nonlocal matched
+        count(topic, 0, 0)
         batches = bus.replay_batches(
             topic,
             start=start,
             time_basis="append",
             timeout=timeout,
             on_missed=lambda _: trimmed.add(topic),
+            on_progress=partial(count, topic),
             join=True,
         )
         async with aclosing(batches):
             async for batch in batches:
+                advanced()
                 rows = zip(batch.keys, batch.append_times_us, batch.offsets, strict=True)
                 new = [Entry(time, topic, batch.partition, at) for it, time, at in rows if it == key]
                 matched += len(new)
                 found[topic] = nlargest(MAX_PER_TOPIC, found[topic] + new)
                 await asyncio.sleep(0)  # Yield, or buffered batches would keep other tasks waiting.
 
-    denied, unfinished = await search_topics(list(found), search, MAX_SECONDS)
+    denied, unfinished = await search_topics(list(found), search, STALL_SECONDS)
     entries = nlargest(MAX_RECORDS, (entry for each in found.values() for entry in each))[::-1]
     parts = [f"{counted(matched, 'record')} in {counted(len(found) - denied, 'topic')} that you may read"]
     if matched > len(entries):

@@ -1,4 +1,4 @@
-"""Runs a search in many topics, a few at a time, within a time limit."""
+"""Runs a search in many topics, a few at a time, for as long as it makes progress."""
 
 from __future__ import annotations
 
@@ -20,18 +20,27 @@ class Coverage(NamedTuple):
 
 
 async def search_topics(
-    topics: Sequence[str], search: Callable[[str], Awaitable[None]], seconds: float
+    topics: Sequence[str], search: Callable[[str, Callable[[], None]], Awaitable[None]], seconds: float
 ) -> Coverage:
-    """Call ``search`` for each topic, in order, and cancel the calls that still run after ``seconds``."""
-    unfinished = dict.fromkeys(topics, f"not finished within {seconds:g} s")
+    """Call ``search`` for each topic, in order, and cancel all calls after ``seconds`` without progress.
+
+    Args:
+        search: gets a topic, and a function with which it reports progress. Its return is progress too.
+    """
+    unfinished = dict.fromkeys(topics, f"no progress for {seconds:g} s")
     denied = 0
     turns = asyncio.Semaphore(_TOPICS_AT_ONCE)
+
+    def advanced() -> None:
+        if not deadline.expired():
+            deadline.reschedule(asyncio.get_running_loop().time() + seconds)
 
     async def take_turn(topic: str) -> None:
         nonlocal denied
         try:
             async with turns:
-                await search(topic)
+                await search(topic, advanced)
+            advanced()
         except PermissionDeniedError:
             denied += 1
         except UnknownTopicError:
@@ -42,6 +51,7 @@ async def search_topics(
         del unfinished[topic]
 
     with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await asyncio.gather(*map(take_turn, topics))
+        async with asyncio.timeout(seconds) as deadline, asyncio.TaskGroup() as tasks:
+            for topic in topics:
+                tasks.create_task(take_turn(topic))
     return Coverage(denied, unfinished)

@@ -5,10 +5,12 @@ import asyncio
 import pytest
 
 from holdfast import Client
+from holdfast.cli.output.progress import ProgressBar
 from holdfast.errors import InvalidArgumentError, UnavailableError
 from holdfast.operations import timeline
 from holdfast.operations.delayed_of_key import delayed_of_key
 from holdfast.operations.timeline import key_timeline
+from holdfast.web.pages import searching
 from tests.support.advice import printed_commands
 
 
@@ -51,11 +53,11 @@ async def test_topics_that_hang_or_fail_are_named(bus, monkeypatch):
             await asyncio.Event().wait()
 
     monkeypatch.setattr(bus, "replay_batches", faulty)
-    monkeypatch.setattr(timeline, "MAX_SECONDS", 1.0)
+    monkeypatch.setattr(timeline, "STALL_SECONDS", 1.0)
     found = await key_timeline(bus, b"job-7", "earliest")
     assert {each.topic for each in found.entries} == {"uploads", "progress"}
     assert "done (the archive is down)" in found.coverage
-    assert "progress (not finished within 1 s)" in found.coverage
+    assert "progress (no progress for 1 s)" in found.coverage
 
 
 @pytest.mark.slow
@@ -79,6 +81,36 @@ def test_where_does_not_deny_a_record_after_an_unfinished_search(advice, monkeyp
     assert "no such record" not in unknown.err
     assert "orders[" in advice.follow(printed_commands(unknown, "where"))
     assert "no such record in any topic" in advice.run("where --key absent").err
+
+
+async def test_a_slow_search_goes_on_while_it_advances_and_shows_how_far_it_is(bus, monkeypatch):
+    loop, replay, waited = asyncio.get_running_loop(), bus.replay_batches, [0.0]
+    now = loop.time
+
+    async def slow(topic, **options):
+        for batch in [each async for each in replay(topic, **options)]:
+            for _ in range(len(batch) if topic == "progress" else 0):
+                waited[0] += timeline.STALL_SECONDS / 10
+                await asyncio.sleep(0)
+                yield batch
+
+    monkeypatch.setattr(loop, "time", lambda: now() + waited[0])
+    monkeypatch.setattr(bus, "replay_batches", slow)
+    events = [each async for each in searching.timeline(bus, "absent", "earliest", "earliest")]
+    assert waited[0] > 3 * timeline.STALL_SECONDS
+    assert b"0 records in 3 topics that you may read." in events[-1]
+    assert b"Searched 35 of 35 records." in events[-2]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("topic", ["orders", ""])
+def test_where_shows_its_progress(advice, monkeypatch, topic):
+    advice.topics("orders")
+    advice.publish("orders", 7)
+    shown = []
+    monkeypatch.setattr(ProgressBar, "update", lambda _, *counts: shown.append(counts))
+    advice.run(f"where {topic} --key k1 --since earliest")
+    assert shown[-1] == (7, 7)
 
 
 async def test_an_offset_is_no_start_for_all_topics(client):

@@ -13,6 +13,7 @@ from holdfast.cli.framework.arguments import original_bytes
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.times import parse_position
 from holdfast.cli.output.printing import Verbatim, attributes, note, shown_time
+from holdfast.cli.output.progress import ProgressBar
 from holdfast.cli.output.results import Result, Table, Text, wants_json
 from holdfast.common.group_position import list_topics
 from holdfast.errors import DeadlineExceededError, HoldfastError, PermissionDeniedError, UnauthenticatedError
@@ -97,7 +98,8 @@ def where(
     async def find(bus: holdfast.Client) -> list[holdfast.FoundRecord]:
         nonlocal delayed
         if key_bytes and not words:
-            timeline = await key_timeline(bus, key_bytes, begin, session.timeout)
+            with ProgressBar("search") as bar:
+                timeline = await key_timeline(bus, key_bytes, begin, session.timeout, bar.update)
             note(f"found since {since}: {timeline.coverage}")
             unfinished.extend(timeline.unfinished)
             delayed = timeline.delayed
@@ -109,9 +111,16 @@ def where(
             return [one] if wants_json() else await _with_copies(bus, [one], session.timeout)
         if key_bytes:
             delayed = await delayed_of_key(bus, key_bytes, [topic], session.timeout)
-        found = await bus.find_records(
-            topic, key=key_bytes, trace_id=trace, start=begin, limit=_MAX_EVENTS, timeout=session.timeout
-        )
+        with ProgressBar("search") as bar:
+            found = await bus.find_records(
+                topic,
+                key=key_bytes,
+                trace_id=trace,
+                start=begin,
+                limit=_MAX_EVENTS,
+                timeout=session.timeout,
+                on_progress=bar.update,
+            )
         if len(found) == _MAX_EVENTS:
             note(f"the search ended after {_MAX_EVENTS} records; Client.find_records(limit=…) finds more")
         elif found and since != "earliest" and not wants_json():

@@ -778,6 +778,7 @@ class BlockingCalls:
         start: PositionInput | None = None,
         limit: int = 20,
         timeout: Duration | None = None,
+        on_progress: Callable[[int, int], object] | None = None,
     ) -> list[FoundRecord]:
         """Find the records of a key or a trace, and what each group did with them.
 
@@ -788,6 +789,7 @@ class BlockingCalls:
             start: a position as in ``replay``, but a time means the append time. The default is an hour ago.
             limit: the maximum number of records. With several partitions, they are not always the oldest.
             timeout: the seconds for each call to a broker.
+            on_progress: is called with the number of records searched and the total.
 
         Raises:
             InvalidArgumentError: both or neither of ``key`` and ``trace_id`` are given, or one is malformed.
@@ -795,7 +797,13 @@ class BlockingCalls:
         """
         return self._inner.run(
             self._client.find_records(
-                topic, key=key, trace_id=trace_id, start=start, limit=limit, timeout=timeout
+                topic,
+                key=key,
+                trace_id=trace_id,
+                start=start,
+                limit=limit,
+                timeout=timeout,
+                on_progress=on_progress,
             )
         )
 

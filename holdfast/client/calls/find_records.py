@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from contextlib import aclosing
 from datetime import timedelta
 
@@ -28,6 +29,7 @@ class FindCalls(ReadingCalls, GroupCalls):
         start: PositionInput | None = None,
         limit: int = 20,
         timeout: Duration | None = None,
+        on_progress: Callable[[int, int], object] | None = None,
     ) -> list[FoundRecord]:
         """Find the records of a key or a trace, and what each group did with them.
 
@@ -38,6 +40,7 @@ class FindCalls(ReadingCalls, GroupCalls):
             start: a position as in ``replay``, but a time means the append time. The default is an hour ago.
             limit: the maximum number of records. With several partitions, they are not always the oldest.
             timeout: the seconds for each call to a broker.
+            on_progress: is called with the number of records searched and the total.
 
         Raises:
             InvalidArgumentError: both or neither of ``key`` and ``trace_id`` are given, or one is malformed.
@@ -53,7 +56,14 @@ class FindCalls(ReadingCalls, GroupCalls):
             start = from_us(self._effects.wall_us()) - timedelta(hours=1)
         places = []
         # The search uses append times, because a redriven copy keeps the old event time of its original.
-        records = self.replay(topic, start=start, time_basis="append", linearizable=True, timeout=timeout)
+        records = self.replay(
+            topic,
+            start=start,
+            time_basis="append",
+            linearizable=True,
+            timeout=timeout,
+            on_progress=on_progress,
+        )
         async with aclosing(records):
             async for record in records:
                 if record.key == wanted if trace is None else trace_id_of(record.headers) == trace:

@@ -183,8 +183,21 @@ async def search(bus: Client, topic: TopicInfo, query: Query) -> AsyncGenerator[
 async def timeline(bus: Client, key: str, since: str, start: Position) -> AsyncGenerator[bytes]:
     """Yield the records of a key in all topics, oldest first, and then its delayed records."""
     yield event(command("where", key=key, since=since), name="command")
-    yield progress("Searching.")
-    found = await key_timeline(bus, key.encode(), start)
+    status = progress("Searching.")
+
+    def note(searched: int, total: int) -> None:
+        nonlocal status
+        status = progress(f"Searched {searched:,} of {counted(total, 'record')}.", searched / max(total, 1))
+
+    searching = asyncio.create_task(key_timeline(bus, key.encode(), start, on_progress=note))
+    try:
+        while not searching.done():
+            yield status
+            await asyncio.wait([searching], timeout=_PROGRESS_SECONDS)
+    finally:
+        searching.cancel()
+        await asyncio.gather(searching, return_exceptions=True)
+    found = searching.result()
     for entry in found.entries:
         with suppress(UnknownRecordError):  # Retention or an erase has removed the record meanwhile.
             records = [await read_one(bus, *entry[1:])]
