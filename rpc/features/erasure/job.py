@@ -24,6 +24,9 @@ logger = logging.getLogger(__name__)
 
 #: The search leaves at least half of the event loop's time to clients.
 _PACE = Pace(1)
+#: A search stores its position after this many seconds. Callers give up on an erasure that seems to stand
+#: still, and a step's usual number of batches can take minutes on a slow disk.
+_PROGRESS_S = 2.0
 
 
 class _NextStep:
@@ -35,6 +38,7 @@ class _NextStep:
 
     def __init__(self, number: int, clock: Clock, objects: ObjectOrder) -> None:
         self._number, self._clock, self._objects = number, clock, objects
+        self._due = clock.monotonic() + _PROGRESS_S
         self.search: Search | None = None
         self.done = self.needs_archive = False
 
@@ -46,7 +50,9 @@ class _NextStep:
                 return None
             self.search = Search.of_stored(reader, self._number)
             self.search.objects = self._objects
-        if not self.search.advance(reader):
+        is_ready = self.search.advance(reader)
+        # A step that collects chunks is not cut short, because each such step uploads an object.
+        if not is_ready and (self.search.chunks or self._clock.monotonic() < self._due):
             return None
         purges = self.search.purged_topics and archive.read_location(reader) is not None
         # Before purging the archive, `stop_before_end` makes a step that only stores the search's position.
