@@ -23,6 +23,7 @@ from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import topics
+from holdfast.storage.damage import DamagedRowError
 from holdfast.text.sizes import counted
 from holdfast.v1 import erasures_pb2 as pb
 from holdfast.v1 import log_pb2
@@ -158,7 +159,11 @@ class ErasureService(Service):
                 check_topics(reader, listed)
                 check_before_cut(reader, listed)
 
-        await self._bridge.read_repaired(check, left())
+        try:
+            # The check looks up an old index row in each listed partition.
+            await asyncio.to_thread(check)
+        except DamagedRowError:
+            await self._bridge.read_repaired(check, left())
         counts = counts_of(listed)
         facts = {"from": listed.window_from, "to": listed.window_to, "topics": [*counts]}
         await self._node.submit(op, left(), event.adding(**facts, records=[*counts.values()]))

@@ -10,6 +10,7 @@ from holdfast.cluster.state.group_view import unknown_group
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
+from holdfast.rpc.services.groups.lag_rows import FEW_PARTITIONS
 from holdfast.rpc.services.groups.service import page_limit, page_of_groups
 from holdfast.storage import groups, journal
 from holdfast.v1 import groups_pb2
@@ -18,6 +19,8 @@ from holdfast.v1 import groups_pb2
 #: snapshot without yielding, which blocks the event loop for about 10 ms.
 MAX_PARTITIONS = 500
 MAX_ROWS = 5_000
+#: A page also ends after this long, because each partition with an old backlog can cost a read from the disk.
+_MAX_SECONDS = 0.05
 
 
 class GroupLagService(Service):
@@ -57,7 +60,7 @@ class GroupLagService(Service):
         return await self._bridge.read_repaired(lambda: self._page(request.group, cursor, limit), left)
 
     def _page(self, only: str, cursor: _Cursor, limit: int) -> groups_pb2.GetLagResponse:
-        page = _Page()
+        page, until = _Page(), self._clock.monotonic() + _MAX_SECONDS
         with self._store.read() as reader:
             page.answer.applied_index = journal.read_meta(reader).applied_index
             lags = LagReader(reader)
@@ -68,13 +71,14 @@ class GroupLagService(Service):
             names, last = page_of_groups(self._policy, found, limit)
             for name in names:
                 for lag in lags.group(name, cursor.key if name == cursor.group else None):
-                    if page.partitions and self._full(page):
+                    if page.partitions and self._full(page, until):
                         return page.end(self._bridge.stamp_us(), _Cursor(page.group, page.key))
                     page.add(name, lag)
         return page.end(self._bridge.stamp_us(), _Cursor(last, None) if last else None)
 
-    def _full(self, page: _Page) -> bool:
-        return page.partitions >= self.max_partitions or page.looked >= self.max_rows
+    def _full(self, page: _Page, until: float) -> bool:
+        is_late = page.partitions >= FEW_PARTITIONS and self._clock.monotonic() >= until
+        return is_late or page.partitions >= self.max_partitions or page.looked >= self.max_rows
 
 
 class _Cursor:

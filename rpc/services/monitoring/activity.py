@@ -115,15 +115,16 @@ class ActivityService(Service):
     async def get_activity(self, request: pb.GetActivityRequest, timeout: float) -> pb.GetActivityResponse:
         """Return this broker's samples and elections, without asking another broker."""
         expiry = self._certificate_expiry
+        readings = [each for read in self._sources for each in read()]
+        if self._sources:
+            readings += await self.readings.read_topics()
         with self._store.read() as reader:
             limits = read_totals(reader) if self._bridge.progress.role is Role.LEADER else []
         return pb.GetActivityResponse(
             limits=limits,
             refused_publishes=self._refused.sources(),
             readings=[
-                pb.Reading(name=name, subject=subject, value=value)
-                for read in self._sources
-                for name, subject, value in read()
+                pb.Reading(name=name, subject=subject, value=value) for name, subject, value in readings
             ]
             + self._relay_readings(),
             node_id=self._node.topology.node_id,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Iterator
 
@@ -94,16 +95,23 @@ class Readings:
         self._clock_offset, self._missed = offset, missed
 
     def read(self) -> Iterator[Reading]:
-        """Yield the readings that the caller may see."""
-        node, may = self._node, self._node.policy.may
+        """Yield the readings that the caller may see, except for those of topics."""
+        node = self._node
         self.look()
         yield "disk_free", "", node.store.usage().disk_free
         yield "damaged_rows", "", node.engine.status().damaged_rows
         yield "clock_ahead", "", (node.bridge.stamp_us() - self._clock.wall_us()) / 1e6
         yield from self._of_counts()
         yield from self._of_notes()
-        if node.bridge.progress.role is Role.LEADER:
-            yield from (each for each in self._of_topics() if may(Need(None, "topic", each[1])))
+
+    async def read_topics(self) -> list[Reading]:
+        """Return a leader's readings of the topics that the caller may see."""
+        node = self._node
+        if node.bridge.progress.role is not Role.LEADER:
+            return []
+        # The age of a backlog can cost a read from the disk in each partition.
+        found = await asyncio.to_thread(self._of_topics, node.bridge.stamp_us())
+        return [each for each in found if node.policy.may(Need(None, "topic", each[1]))]
 
     def _of_counts(self) -> Iterator[Reading]:
         counts, first = Counter[tuple[str, str]](), self._clock.monotonic() // 60 - _MINUTES
@@ -125,8 +133,7 @@ class Readings:
                 if route in (self._missed or ()):
                     yield "route_missed", route, count
 
-    def _of_topics(self) -> list[Reading]:
-        now_us = self._node.bridge.stamp_us()
+    def _of_topics(self, now_us: int) -> list[Reading]:
         with self._node.store.read() as reader:
             found = [("backlog_full", topic, it.used) for topic, it in limiting_backlogs(reader, now_us)]
             return found + [

@@ -32,7 +32,7 @@ FREE_ROWS = 200
 SECONDS_PER_ROW = 0.005
 #: Rates are measured over at least this many seconds, unless the broker has only just started.
 _RATE_SECONDS = 10.0
-#: A scan reads this many topics or groups from one snapshot, and then lets other tasks run.
+#: A scan reads this many topics or groups from one snapshot.
 _STEP = 50
 
 
@@ -89,7 +89,7 @@ class Scanner(Generic[_T]):
     """Repeats one kind of scan when its result is outdated, and derives rates from successive results.
 
     Args:
-        steps: fills a scan, and yields whenever other work may run.
+        steps: fills a scan in a thread, and yields wherever the scan may be cancelled.
 
     Attributes:
         scan: the latest result.
@@ -123,8 +123,10 @@ class Scanner(Generic[_T]):
                 if self.scan.rows > FREE_ROWS and now < self._scanned_at + self.scan.rows * SECONDS_PER_ROW:
                     return
                 scan: Scan[_T] = Scan()
-                for _ in self._steps(node.store, scan):
-                    await asyncio.sleep(0)
+                steps = self._steps(node.store, scan)
+                # Each partition in which a reader is far behind can cost a read from the disk.
+                while await asyncio.to_thread(next, steps, "finished") is None:
+                    pass
                 self.scan, self._index, self._scanned_at = scan, index, now
             self._at, self.as_of_us = now, node.bridge.stamp_us()
             if not self._earlier or now - self._earlier[-1][0] >= _RATE_SECONDS:

@@ -11,6 +11,7 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
+from holdfast.rpc.services.groups.lag_rows import load_lag_rows
 from holdfast.rpc.services.groups.retries import fill_retry, hide_errors
 from holdfast.storage import archive, topics
 from holdfast.storage.archive import NotLoadedError
@@ -38,6 +39,7 @@ class StuckRecordService(Service):
         if request.limit > MAX_RECORDS:
             raise invalid("limit", f"limit is {request.limit}; the maximum is {MAX_RECORDS}")
         await self._bridge.barrier(timeout)
+        await load_lag_rows(self._store, request.group)
         await self._policy.catch_up()
         return await self._bridge.read_repaired(lambda: self._find(request), timeout)
 
