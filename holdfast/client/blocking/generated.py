@@ -74,11 +74,10 @@ class BlockingCalls:
 
         Args:
             since: only samples after this time.
-            group: also return this group's lag and rate, as ``group_samples``. Brokers before 1.0 have none.
+            group: also return this group's lag and rate, as ``group_samples``.
 
         Raises:
             UnavailableError: no broker answered.
-            FailedPreconditionError: the cluster runs release 0.3 or earlier.
         """
         return self._inner.run(self._client.activity(since=since, group=group, timeout=timeout))
 
@@ -221,8 +220,7 @@ class BlockingCalls:
         ``retention="none"``. For ``tombstone_ttl``, that word is ``"default"``.
 
         Args:
-            idempotency_ttl: applies to new keys. From feature level 6 on, a shorter time also applies to
-                stored keys.
+            idempotency_ttl: applies to new keys. A shorter time also applies to stored keys.
             backlog: replaces the limits of all groups. An empty list removes all limits.
             priority: brokers apply it at once, but an open client may keep queueing the topic's records with
                 those of the old priority.
@@ -626,7 +624,6 @@ class BlockingCalls:
 
         Raises:
             UnknownGroupError: the group does not exist.
-            FailedPreconditionError: the cluster runs release 0.2 or earlier.
         """
         return self._inner.run(self._client.diagnose_group(name, timeout=timeout))
 
@@ -853,7 +850,6 @@ class BlockingCalls:
 
         Raises:
             UnknownGroupError: the group does not exist.
-            FailedPreconditionError: the cluster runs release 0.8 or earlier.
         """
         return self._inner.run(self._client.group_position(name, timeout=timeout))
 
@@ -895,7 +891,6 @@ class BlockingCalls:
 
         Raises:
             UnknownScheduleError: the schedule does not exist.
-            FailedPreconditionError: the cluster is below feature level 5.
         """
         return self._inner.run(self._client.pause_schedule(name, timeout=timeout))
 
@@ -945,7 +940,7 @@ class BlockingCalls:
 
         Args:
             replaces: the group's ``revision`` as you last read it, or 0 for a new group. The call fails if
-                the definition has changed since. Below feature level 7, brokers ignore this argument.
+                the definition has changed since.
 
         Raises:
             GroupConflictError: the group exists with a different ``semantics``, ``ordering`` or revision. For
@@ -983,7 +978,7 @@ class BlockingCalls:
             nacks: the earlier records that were not handled.
             request_id: up to 64 characters. Calls with the same id get the same records, so an id must be
                 unique among all callers. The default is a new random id.
-            takes_replays: also return records of the group's named replay, from feature level 9 on. Their
+            takes_replays: also return records of the group's named replay. Their
                 ``record.replay`` is the replay's name. A list never mixes them with live records.
             timeout: seconds in addition to ``wait``.
 
@@ -1230,9 +1225,6 @@ class BlockingCalls:
             topic: an empty name reports only that a relay is reading the table.
             age: how long the topic's oldest unpublished row has waited.
             database: tells apart outboxes whose tables have one name.
-
-        Raises:
-            FailedPreconditionError: the cluster runs release 0.5 or earlier.
         """
         self._inner.run(
             self._client.report_outbox(table, topic, rows, age=age, database=database, timeout=timeout)
@@ -1355,8 +1347,7 @@ class BlockingCalls:
 
         Raises:
             AlreadySettledError: the group has settled the record.
-            FailedPreconditionError: the record has not failed and no worker holds it, or the cluster is below
-                feature level 5.
+            FailedPreconditionError: the record has not failed and no worker holds it.
         """
         return self._inner.run(self._client.retry_record(group, place, replay=replay, timeout=timeout))
 
@@ -1452,8 +1443,8 @@ class BlockingCalls:
                 with a time zone, a time ago, an offset, or offsets by partition. With offsets by partition,
                 only those partitions move.
             partitions: partition numbers. The default is all partitions.
-            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
-                level 9 on). A seek by event time logs a warning if it skips late events.
+            time_basis: whether a time is an event time ("record") or an append time ("append"). A seek
+                by event time logs a warning if it skips late events.
 
         Raises:
             UnknownGroupError, UnknownTopicError, UnknownPartitionError: the group, topic or partition does
@@ -1500,8 +1491,6 @@ class BlockingCalls:
         timeout: Duration | None = None,
     ) -> ArchiveStatus:
         """Set where the brokers archive the records of topics that have ``archive_after``.
-
-        Once records are archived, brokers refuse backups by clients older than release 0.5.
 
         Args:
             location: a URL such as ``s3://bucket/archive``, or the absolute path of a directory that all
@@ -1581,9 +1570,8 @@ class BlockingCalls:
             start: "latest", "earliest", a time, a cut, a printable position such as ``changes`` gives, or
                 offsets if there is a single source.
             dead_letter: the topic for records that cause an error. With None, they are only counted.
-            exclude: names or patterns of topics that the patterns leave out. It needs feature level 5.
-            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
-                level 9 on).
+            exclude: names or patterns of topics that the patterns leave out.
+            time_basis: whether a time is an event time ("record") or an append time ("append").
 
         Raises:
             InvalidArgumentError: an expression is malformed, or the routes would form a loop.
@@ -1674,8 +1662,7 @@ class BlockingCalls:
 
         Raises:
             InvalidArgumentError: the schema is invalid, too large, recursive or too costly.
-            FailedPreconditionError: the change needs ``force``, other callers keep changing the schema,
-                or the cluster is below feature level 5.
+            FailedPreconditionError: the change needs ``force``, or other callers keep changing the schema.
         """
         return self._inner.run(
             self._client.set_schema(topic, schema, mode=mode, force=force, dry_run=dry_run, timeout=timeout)
@@ -1783,7 +1770,6 @@ class BlockingCalls:
 
         Raises:
             UnknownGroupError: the group does not exist.
-            FailedPreconditionError: the cluster runs release 0.3 or earlier.
         """
         return self._inner.run(
             self._client.stuck_records(group, held_for=held_for, limit=limit, timeout=timeout)
@@ -1808,9 +1794,6 @@ class BlockingCalls:
             topic: only this topic, and the groups that read it.
             failures_only: only dead-letter topics, and groups with records that wait for a retry.
             skip, limit: paging for both lists; ``limit`` is at most 1,000.
-
-        Raises:
-            FailedPreconditionError: the cluster runs release 0.3 or earlier.
         """
         return self._inner.run(
             self._client.summary(

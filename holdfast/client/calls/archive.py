@@ -46,8 +46,6 @@ class ArchiveCalls(Calls):
     ) -> ArchiveStatus:
         """Set where the brokers archive the records of topics that have ``archive_after``.
 
-        Once records are archived, brokers refuse backups by clients older than release 0.5.
-
         Args:
             location: a URL such as ``s3://bucket/archive``, or the absolute path of a directory that all
                 brokers share. Each broker takes its credentials from its environment.

@@ -79,7 +79,7 @@ class GroupCalls(Calls):
 
         Args:
             replaces: the group's ``revision`` as you last read it, or 0 for a new group. The call fails if
-                the definition has changed since. Below feature level 7, brokers ignore this argument.
+                the definition has changed since.
 
         Raises:
             GroupConflictError: the group exists with a different ``semantics``, ``ordering`` or revision. For
@@ -105,7 +105,6 @@ class GroupCalls(Calls):
 
         Raises:
             UnknownGroupError: the group does not exist.
-            FailedPreconditionError: the cluster runs release 0.8 or earlier.
         """
         return await read_position(self._connected, name, timeout)
 
@@ -149,8 +148,8 @@ class GroupCalls(Calls):
                 with a time zone, a time ago, an offset, or offsets by partition. With offsets by partition,
                 only those partitions move.
             partitions: partition numbers. The default is all partitions.
-            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
-                level 9 on). A seek by event time logs a warning if it skips late events.
+            time_basis: whether a time is an event time ("record") or an append time ("append"). A seek
+                by event time logs a warning if it skips late events.
 
         Raises:
             UnknownGroupError, UnknownTopicError, UnknownPartitionError: the group, topic or partition does
@@ -259,7 +258,6 @@ class GroupCalls(Calls):
 
         Raises:
             UnknownGroupError: the group does not exist.
-            FailedPreconditionError: the cluster runs release 0.2 or earlier.
         """
         request = groups_pb2.DiagnoseGroupRequest(name=name)
         return from_diagnosis(name, await self._connected.call(Groups.DiagnoseGroup, request, timeout))

@@ -100,11 +100,10 @@ class MonitoringCalls(Calls):
 
         Args:
             since: only samples after this time.
-            group: also return this group's lag and rate, as ``group_samples``. Brokers before 1.0 have none.
+            group: also return this group's lag and rate, as ``group_samples``.
 
         Raises:
             UnavailableError: no broker answered.
-            FailedPreconditionError: the cluster runs release 0.3 or earlier.
         """
         after_us = 0 if since is None else moment_us(since, "since", self._connected.effects.wall_us())
         request = pb.GetActivityRequest(after_us=after_us, group=to_text(group, "group"))
@@ -131,9 +130,6 @@ class MonitoringCalls(Calls):
             topic: an empty name reports only that a relay is reading the table.
             age: how long the topic's oldest unpublished row has waited.
             database: tells apart outboxes whose tables have one name.
-
-        Raises:
-            FailedPreconditionError: the cluster runs release 0.5 or earlier.
         """
         report = pb.ReportOutboxRequest(
             table=to_key(table, "table").decode(),
@@ -163,9 +159,6 @@ class MonitoringCalls(Calls):
             topic: only this topic, and the groups that read it.
             failures_only: only dead-letter topics, and groups with records that wait for a retry.
             skip, limit: paging for both lists; ``limit`` is at most 1,000.
-
-        Raises:
-            FailedPreconditionError: the cluster runs release 0.3 or earlier.
         """
         request = pb.GetSummaryRequest(
             contains=to_key(contains, "contains").decode(),
@@ -192,7 +185,6 @@ class MonitoringCalls(Calls):
 
         Raises:
             UnknownGroupError: the group does not exist.
-            FailedPreconditionError: the cluster runs release 0.3 or earlier.
         """
         held_ms = to_whole(round(to_seconds(seconds_of(held_for, "held_for"), 30.0) * 1000), "held_for")
         request = pb.ListStuckRecordsRequest(group=group, limit=to_whole(limit, "limit"), held_ms=held_ms)

@@ -321,8 +321,7 @@ class ReadingCalls(Calls):
             max_in_flight: the maximum number of delivered records that are not acknowledged.
             prefetch_bytes: the approximate maximum size of prefetched records. None means no limit.
             start: where to start in a partition for which the group has no offset.
-            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
-                level 9 on).
+            time_basis: whether a time is an event time ("record") or an append time ("append").
             auto_ack: acknowledge each record when the next one is asked for.
             name: the name that brokers show for this member. The default is the client's name.
             give_up_after: seconds without a broker after which iteration fails. None means never.

@@ -56,7 +56,7 @@ class ReceiveCalls(Calls):
             nacks: the earlier records that were not handled.
             request_id: up to 64 characters. Calls with the same id get the same records, so an id must be
                 unique among all callers. The default is a new random id.
-            takes_replays: also return records of the group's named replay, from feature level 9 on. Their
+            takes_replays: also return records of the group's named replay. Their
                 ``record.replay`` is the replay's name. A list never mixes them with live records.
             timeout: seconds in addition to ``wait``.
 

@@ -45,8 +45,7 @@ class ResolvingCalls(Calls):
 
         Raises:
             AlreadySettledError: the group has settled the record.
-            FailedPreconditionError: the record has not failed and no worker holds it, or the cluster is below
-                feature level 5.
+            FailedPreconditionError: the record has not failed and no worker holds it.
         """
         return await self._resolve(group, place, groups_pb2.RESOLUTION_RETRY, replay, timeout)
 

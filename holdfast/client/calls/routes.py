@@ -85,9 +85,8 @@ class RouteCalls(Calls):
             start: "latest", "earliest", a time, a cut, a printable position such as ``changes`` gives, or
                 offsets if there is a single source.
             dead_letter: the topic for records that cause an error. With None, they are only counted.
-            exclude: names or patterns of topics that the patterns leave out. It needs feature level 5.
-            time_basis: whether a time is an event time ("record") or an append time ("append", from feature
-                level 9 on).
+            exclude: names or patterns of topics that the patterns leave out.
+            time_basis: whether a time is an event time ("record") or an append time ("append").
 
         Raises:
             InvalidArgumentError: an expression is malformed, or the routes would form a loop.

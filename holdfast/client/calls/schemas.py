@@ -70,8 +70,7 @@ class SchemaCalls(Calls):
 
         Raises:
             InvalidArgumentError: the schema is invalid, too large, recursive or too costly.
-            FailedPreconditionError: the change needs ``force``, other callers keep changing the schema,
-                or the cluster is below feature level 5.
+            FailedPreconditionError: the change needs ``force``, or other callers keep changing the schema.
         """
         from holdfast.schemas.versions import Proposal
 

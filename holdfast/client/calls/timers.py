@@ -29,10 +29,7 @@ _MAX_RUN_S = 30.0
 
 
 class TimerCalls(Calls):
-    """Publishes records at a later time, once or on a schedule.
-
-    Below feature level 4 every call raises ``FailedPreconditionError``.
-    """
+    """Publishes records at a later time, once or on a schedule."""
 
     #: ``Client`` provides this method.
     transaction: Callable[..., Transaction]
@@ -192,7 +189,6 @@ class TimerCalls(Calls):
 
         Raises:
             UnknownScheduleError: the schedule does not exist.
-            FailedPreconditionError: the cluster is below feature level 5.
         """
         request = timers_pb2.PauseScheduleRequest(name=to_text(name, "name"), paused=True)
         return schedule_of(await self._connected.call(Schedules.PauseSchedule, request, timeout))

@@ -181,8 +181,7 @@ class TopicCalls(Calls):
         ``retention="none"``. For ``tombstone_ttl``, that word is ``"default"``.
 
         Args:
-            idempotency_ttl: applies to new keys. From feature level 6 on, a shorter time also applies to
-                stored keys.
+            idempotency_ttl: applies to new keys. A shorter time also applies to stored keys.
             backlog: replaces the limits of all groups. An empty list removes all limits.
             priority: brokers apply it at once, but an open client may keep queueing the topic's records with
                 those of the old priority.

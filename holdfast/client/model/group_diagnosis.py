@@ -62,11 +62,11 @@ class GroupDiagnosis:
         error: the most common error of newly failing records, up to its first colon, if known. If none
             dominates, several are listed, as in "KeyError or ValueError".
         paused_members: the members that have paused delivery, for example because their breaker is open.
-        open_breakers: the paused members that report an open breaker, as workers do from release 0.6 on.
+        open_breakers: the paused members that report an open breaker.
         suspects: the records under suspicion, because two or more workers crashed while holding them.
         stuck: the records that need a person.
         overdue_seconds: the age of the oldest unsettled record that is not running, postponed, paused or
-            rate-limited. Brokers before release 0.8 give None.
+            rate-limited. It is None if the brokers do not report it.
         status: for "record", the status of the record at ``place``, as in ``StuckRecord``.
         retention_used: each topic in which an unsettled record has used half of the retention, by age or by
             size, with the used share, the worst first. A group that is catching up has none.

@@ -92,7 +92,7 @@ class GroupDefinition:
         rate_limit: the maximum delivery rate of the whole group, for all members together, in the forms of
             ``tenant_rate``. It works with and without ``fair_by``. A record that waits uses no attempt.
         time_basis: whether a time as ``start`` is an event time ("record", the default) or an append time
-            ("append", from feature level 9 on).
+            ("append").
 
     Raises:
         InvalidArgumentError: a field has the wrong type or an unknown value.
@@ -204,7 +204,7 @@ class GroupInfo:
         filter_errors: the records on which the present filter has failed.
         last_filter_error: the position of the last such record, the cause, and what to do.
         missed: the records that retention or the deletion of a topic removed before the group had settled
-            them. Brokers count them from feature level 5 on. Gaps of the archive count too.
+            them. Gaps of the archive count too.
         last_missed_topic, last_missed_at: the topic and the time of the last such removal.
         redeliveries: how many records the group has had to deliver again, by
             cause: failure, death, silence, max_lease, reconnection, leader_change, handover or seek.

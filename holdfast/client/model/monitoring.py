@@ -156,7 +156,7 @@ class StuckRecord:
         held_up: how many later records of its key or partition wait for it. Records that the leader has not
             read yet are not counted.
         status: "running" within its time limit, "waiting" for a delay that its handler chose, "retrying"
-            after a failure, or "stuck". Only "stuck" needs a person. Brokers before 0.8 give None.
+            after a failure, or "stuck". Only "stuck" needs a person. None means unknown.
     """
 
     topic: str

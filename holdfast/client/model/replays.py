@@ -32,8 +32,8 @@ class ReplayInfo:
             left the group.
         retrying: records that wait for a retry or are parked.
         expected_end: estimated from the last half minute, or None if unknown.
-        handled: records that a handler has acknowledged. None means that the replay was started below
-            feature level 5, and the following counts are then 0.
+        handled: records that a handler has acknowledged. None means that the brokers keep no detailed
+            counts for this replay, and the following counts are then 0.
         filtered: records that the brokers skipped, for example because of a condition or compaction.
         dead: records that became dead letters, or were discarded.
         unsettled: records that the group had not settled when the replay started. They are not replayed.

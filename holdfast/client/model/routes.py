@@ -34,7 +34,7 @@ class RouteInfo:
         missed: records that the route never read, because of retention, a deleted source, a gap in the
             archive or a seek forward.
         last_error: the latest error, with its record's position.
-        last_error_at: the time of that error. Brokers store it from feature level 5 on.
+        last_error_at: the time of that error.
         exclude: names or patterns of topics that the patterns leave out.
     """
 
