@@ -21,6 +21,7 @@ import grpc
 import holdfast
 from holdfast.chaos.demo import flights
 from holdfast.chaos.demo.display import Display
+from holdfast.chaos.demo.probe import probing
 from holdfast.chaos.demo.verify import Place, Replayed, Verdict
 from holdfast.chaos.keeper import unwinding
 from holdfast.chaos.processes import LocalCluster
@@ -46,8 +47,7 @@ class Demo:
         self.acked_twice = 0
         self.killed: str | None = None
         self.failover_ms: float | None = None
-        self._killed_at = 0.0
-        self._first_after_kill = len(departures)
+        self._killed_at = self._gone_at = 0.0
 
     async def run(self) -> Verdict:
         async with holdfast.connect(self.cluster.endpoints) as bus:
@@ -56,7 +56,13 @@ class Demo:
             await bus.set_route("jfk", TOPIC, to=ROUTED, where=f"json.origin == '{ORIGIN}'")
             watcher = asyncio.create_task(self._watch())
             try:
-                await self._publish(bus)
+                async with probing(self.cluster.endpoints) as probe:
+                    await self._publish(bus)
+                    if self.killed is not None:
+                        self.failover_ms = await probe.pause(self._killed_at, self._gone_at) * 1e3
+                        self.display.say(
+                            f"demo: the kill paused a light publisher for {self.failover_ms:.0f} ms"
+                        )
                 self.display.step(f"restarting {self.killed}")
                 await asyncio.to_thread(self.cluster.start)
             finally:
@@ -83,7 +89,6 @@ class Demo:
         for index, departure in enumerate(self.departures):
             if index == total // 2:
                 await asyncio.to_thread(self._kill_leader)
-                self._first_after_kill = index
             future = bus.publish(
                 TOPIC,
                 departure.value,
@@ -100,9 +105,6 @@ class Demo:
         while len(waiting) > leave:
             index, future = waiting.popleft()
             ack = await future
-            if self.failover_ms is None and index >= self._first_after_kill:
-                self.failover_ms = (time.monotonic() - self._killed_at) * 1e3
-                self.display.say(f"demo: first new ack {self.failover_ms:.0f} ms after the kill")
             place = (ack.partition, ack.offset)
             self.acked_twice += place in self.acked
             self.acked[place] = index
@@ -117,6 +119,7 @@ class Demo:
         )
         self._killed_at = time.monotonic()
         self.cluster.brokers[self.killed].kill()
+        self._gone_at = time.monotonic()
 
     async def _watch(self) -> None:
         while True:
