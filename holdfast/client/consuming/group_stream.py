@@ -26,8 +26,8 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.group_stream")
 
-#: After this much silence, the member checks for a new leader.
-_SILENCE_SECONDS = 1.0
+#: At this interval, the member checks whether its process has stood still.
+_WATCH_SECONDS = 1.0
 
 #: An idle member whose process was paused skips checking its own leader at most this many times in a row.
 _UNCHECKED_ROUNDS = 20
@@ -272,8 +272,12 @@ class GroupStream(Link):
         call = self._first_protocol.over(stream) if self.speaks_first_protocol else stream
         self._received_at = self._turned = self.loop.time()
         reading = self.loop.create_task(self._read(call, backoff))
+        replaced = self.loop.create_task(
+            self.connection.newer.watch(self._term, self._server, lambda: self._received_at)
+        )
         tasks = [
             reading,
+            replaced,
             self.loop.create_task(self._write(call, history.id)),
             self.loop.create_task(self._watch()),
         ]
@@ -281,7 +285,7 @@ class GroupStream(Link):
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             # Only a read reports why the call failed, so give the reading task a moment.
-            if not reading.done():
+            if not (reading.done() or replaced.done()):
                 await asyncio.wait([reading], timeout=0.2)
             if reading.done() and not reading.cancelled():
                 reading.result()
@@ -306,7 +310,7 @@ class GroupStream(Link):
     async def _watch(self) -> None:
         unchecked = 0
         while True:
-            await asyncio.sleep(_SILENCE_SECONDS)
+            await asyncio.sleep(_WATCH_SECONDS)
             now = self.loop.time()
             if self.core.is_assigned:
                 self.core.leases.pulse()
@@ -314,15 +318,12 @@ class GroupStream(Link):
             # An idle member holds nothing that a new leader could give to others, so it can check less often.
             is_idle = not (self.core.records.open or self.core.hello.lets_go)
             if self._stood_still(now) and is_idle and unchecked < _UNCHECKED_ROUNDS:
-                # Ask only the other brokers, or idle members on an overloaded machine would keep calling
-                # their leader. `_read` still makes the full check before it accepts the next message.
+                # Skip the check, or idle members on an overloaded machine would keep calling their leader.
+                # `_read` still makes the check before it accepts the next message.
                 unchecked += 1
-                await self._check_leader(besides=self._server)
                 continue
             if self._stood_still(now):
                 await self._check_leader()
-            elif now - self._received_at >= _SILENCE_SECONDS / 2:
-                await self._check_leader(besides=self._server)
             self._turned, unchecked = self.loop.time(), 0
 
     def _stood_still(self, now: float) -> bool:
@@ -333,14 +334,11 @@ class GroupStream(Link):
         """
         return now - self._turned > AWAY_SECONDS
 
-    async def _check_leader(self, *, besides: str = "") -> None:
+    async def _check_leader(self) -> None:
         """Check that no newer leader has been elected.
-
-        Args:
-            besides: the address of a broker that is not asked; see ``Connection.newer_leader``.
 
         Raises:
             NoLeaderError: a newer leader was elected.
         """
-        if await self.connection.newer_leader(self._term, besides=besides):
+        if await self.connection.newer_leader(self._term):
             raise NoLeaderError("the leader has been replaced")

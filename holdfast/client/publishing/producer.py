@@ -43,7 +43,6 @@ from holdfast.errors import (
     HoldfastError,
     InternalError,
     InvalidArgumentError,
-    NoLeaderError,
     OverloadedError,
     PermissionDeniedError,
     SchemaError,
@@ -57,8 +56,8 @@ from holdfast.v1 import bus_pb2
 
 #: Deadlines are checked at this interval while records are unsettled.
 _TICK_SECONDS = 0.1
-#: After this time without an answer, the producer checks for a new leader.
-_SILENCE_SECONDS = 0.4
+#: At this interval, the producer checks whether its stream is stuck, or has outdated certificates.
+_WATCH_SECONDS = 0.5
 #: No working broker takes this long to answer, so the stream is then replaced.
 _STUCK_SECONDS = 15.0
 #: After most refusals, the producer waits this long for the answers to its other requests.
@@ -589,7 +588,8 @@ class Producer:
         tasks = [
             self._loop.create_task(self._write(call)),
             self._loop.create_task(self._read(call, endpoint, backoff)),
-            self._loop.create_task(self._watch(term, partial(endpoint.is_outdated, call))),
+            self._loop.create_task(self._watch(partial(endpoint.is_outdated, call))),
+            self._loop.create_task(self._connection.newer.watch(term, self._server, self._silent_since)),
         ]
         try:
             for topic in list(self._batcher.topics.values()):
@@ -704,18 +704,17 @@ class Producer:
         for topic in list(self._batcher.topics.values()):
             self._pump(topic)
 
-    async def _watch(self, term: int, is_outdated: Callable[[], bool]) -> None:
-        """End a stream to a leader that has been replaced without our connection noticing."""
+    def _silent_since(self) -> float:
+        """Return the time since which the stream has waited for an answer."""
+        return self._last_answer if self._batcher.requests else self._loop.time()
+
+    async def _watch(self, is_outdated: Callable[[], bool]) -> None:
+        """End a stream that is stuck, or that is idle and has outdated certificates."""
         while True:
-            await asyncio.sleep(_SILENCE_SECONDS / 2)
-            if not self._batcher.requests:
-                if is_outdated():
-                    raise UnavailableError("the client's certificates have been renewed")
-                continue
-            silence = self._loop.time() - self._last_answer
-            if silence > _SILENCE_SECONDS and await self._connection.newer_leader(term, besides=self._server):
-                raise NoLeaderError("the leader has been replaced")
-            if silence > _STUCK_SECONDS:
+            await asyncio.sleep(_WATCH_SECONDS)
+            if not self._batcher.requests and is_outdated():
+                raise UnavailableError("the client's certificates have been renewed")
+            if (silence := self._loop.time() - self._silent_since()) > _STUCK_SECONDS:
                 raise UnavailableError(f"no answer for {silence:.0f} s")
 
 

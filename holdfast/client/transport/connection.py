@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar, cast
@@ -48,7 +48,7 @@ from holdfast.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from holdfast.v1 import bus_pb2, cluster_pb2
+from holdfast.v1 import bus_pb2, cluster_pb2, topics_pb2
 from holdfast.v1.methods import Cluster, Method
 
 logger = logging.getLogger(__name__)
@@ -63,6 +63,10 @@ _FOLLOWER_SECONDS = 1.0
 _LEADER_SEARCH_SECONDS = 5.0
 #: These frequent requests go straight to the leader, because a follower would only forward them.
 _WRITES = (bus_pb2.PublishRequest, bus_pb2.TransactRequest, bus_pb2.ReceiveRequest, bus_pb2.SettleRequest)
+#: These requests leave a silent broker at an election: the writes, and the lookup that precedes a publish.
+#: Each is safe to repeat, by its idempotency keys, its id or its tokens. Other calls keep waiting, because
+#: some of them cause an election themselves.
+_LEFT_AT_ELECTIONS = (*_WRITES, topics_pb2.GetTopicRequest)
 #: The files of certificates and tokens are checked at this interval.
 _FILES_SECONDS = 5.0
 #: Calls to a broker that has left the cluster get this long to finish.
@@ -130,7 +134,7 @@ class Connection:
         self.budget = RetryBudget(options.retry_budget, _loop_time)
         #: The latest searches, keyed by the failing leader to bypass, or by None for the leader search.
         self._searches: dict[Endpoint | None, BrokerSearch] = {}
-        self._newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
+        self.newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
         self.near = NearBroker(options.zone, lambda: self.endpoints, self._accept)
         #: The broker of the newest subscription. This is cleared when any subscription's stream ends.
         self.subscribed_at: Endpoint | None = None
@@ -247,10 +251,10 @@ class Connection:
     async def close(self) -> None:
         self._closed = True
         finding = [] if self._finding_leader is None else [self._finding_leader]
-        await cancel([*self._following, *finding, *self._shared.tasks, *self._newer.elections.calls])
+        await cancel([*self._following, *finding, *self._shared.tasks, *self.newer.elections.calls])
         for search in list(self._searches.values()):
             await search.close()
-        await self._newer.close()
+        await self.newer.close()
         await self.near.close()
         await self._history_watch.close()
         endpoints, self._endpoints = self._endpoints, {}
@@ -321,12 +325,12 @@ class Connection:
             if not endpoint.verified:
                 timeout = await self.verify(endpoint, timeout)
             if isinstance(request, bus_pb2.TransactRequest):
-                response = cast(_Response, await self._shared.send(endpoint, request, timeout))
-            elif isinstance(request, bus_pb2.ReceiveRequest) and request.wait_ms:
-                waiting = endpoint.unary(method, request, timeout)
-                response = await self._newer.unless_elected(waiting, self.term, endpoint.address)
+                call = cast("Awaitable[_Response]", self._shared.send(endpoint, request, timeout))
             else:
-                response = await endpoint.unary(method, request, timeout)
+                call = endpoint.unary(method, request, timeout)
+            if isinstance(request, _LEFT_AT_ELECTIONS):
+                call = self.newer.unless_elected(call, self.term, endpoint.address)
+            response = await call
             self.budget.answered()
             self.answered(endpoint)
             return response
@@ -340,7 +344,11 @@ class Connection:
             if tries is not None:
                 tries.uncertain = True
             error = self.cut_short(cancelled)
-        except (UnavailableError, NoLeaderError) as own:
+        except NoLeaderError as replaced:
+            if tries is not None:
+                tries.uncertain = True  # The replaced leader may have replicated the request.
+            error = replaced
+        except UnavailableError as own:
             error = own
         self.failed(endpoint, error)
         raise error
@@ -499,7 +507,7 @@ class Connection:
                 overloaded, and it ends its older streams itself if it is elected again. The other brokers
                 answer after an election, and a later call finds their answers.
         """
-        return await self._newer.exists(than, besides)
+        return await self.newer.exists(than, besides)
 
     def _accept(self, endpoint: Endpoint, status: cluster_pb2.ClusterStatus) -> bool:
         """Learn from a broker's status, and return True, if the broker belongs to the client's history."""
@@ -520,7 +528,13 @@ class Connection:
 
     def _learn(self, status: cluster_pb2.ClusterStatus) -> list[Endpoint]:
         """Note the term and its leader, and return the brokers that were not known yet."""
+        before = self.term
         if self._term.learn(status, _loop_time()):
+            if self.term < before:
+                self.newer.elections.forget()
+            if self._preferred is not None and self._preferred.leads and not self._closed:
+                # The former leader may be silent, and no further election would end a call to it.
+                self._preferred = self._endpoints.get(status.leader_address) or self.after(self._preferred)
             for endpoint in self._endpoints.values():
                 endpoint.leads = False
             self.subscribed_at = None
@@ -687,7 +701,7 @@ class Connection:
         )
         self.history.change(new)
         self._term, self.subscribed_at = KnownTerm(), None
-        self._newer.elections.forget()
+        self.newer.elections.forget()
         self._foreign.clear()
         for endpoint in self.endpoints:
             endpoint.leads = False

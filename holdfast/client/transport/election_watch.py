@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.single_flight import FRESH_SECONDS
@@ -27,6 +28,7 @@ class ElectionWatch:
         self._calls: dict[tuple[Endpoint, int], asyncio.Task[None]] = {}
         #: Maps a broker's address to the highest term after which that broker is known to have been elected.
         self._elected_after: dict[str, int] = {}
+        self._news = asyncio.Event()
 
     async def elected(self, endpoints: Iterable[Endpoint], than: int) -> bool:
         """Tell whether one of these brokers is known to have been elected in a term after this one."""
@@ -39,8 +41,14 @@ class ElectionWatch:
             await asyncio.wait(calls, timeout=_ANSWER_SECONDS, return_when=asyncio.FIRST_COMPLETED)
         return self._is_known(endpoints, than)
 
+    async def wait(self, seconds: float) -> None:
+        """Wait until one of the status calls reports an election, but at most for so many seconds."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._news.wait()
+
     def forget(self) -> None:
-        """Forget all elections, because a new history uses their terms again."""
+        """Forget all elections, because a new history or old disks use their terms again."""
         self._elected_after.clear()
 
     @property
@@ -59,6 +67,8 @@ class ElectionWatch:
                 self._elected_after[endpoint.address] = max(
                     than, self._elected_after.get(endpoint.address, 0)
                 )
+                self._news.set()
+                self._news.clear()
             else:
                 # A broker that is down or of an earlier release answers at once, so pause before retrying.
                 await asyncio.sleep(began + FRESH_SECONDS - now())

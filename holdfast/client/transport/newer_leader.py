@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from contextlib import suppress
+from typing import TypeVar
 
 import grpc
 
@@ -19,14 +20,23 @@ from holdfast.v1.methods import Cluster
 _PROBE_SECONDS = 0.5
 #: A status call waits at most this long for an election.
 _WATCH_SECONDS = 60.0
-#: A waiting call checks this often whether its leader has been replaced.
-_ELECTION_SECONDS = 1.0
+#: A call or a stream watches for an election once its broker has been silent for this long.
+_SILENCE_SECONDS = 0.2
+#: A status call that has ended without an election is made again within this time.
+_RENEWAL_SECONDS = 1.0
+#: A timer may fire this much too early, because uvloop rounds to milliseconds.
+_TIMER_SECONDS = 0.002
 
 _Response = TypeVar("_Response")
 
 
+def _replaced() -> NoLeaderError:
+    # The retry needs no pause, because the election is over.
+    return NoLeaderError("the leader has been replaced", retry_after_ms=0)
+
+
 class NewerLeader:
-    """Makes the status calls behind ``Connection.newer_leader``.
+    """Finds out by status calls whether a leader has been replaced.
 
     Args:
         endpoints: returns the brokers that the client knows now.
@@ -53,31 +63,53 @@ class NewerLeader:
         others = (endpoint for endpoint in self._endpoints() if endpoint.address != besides)
         return await self.elections.elected(others, than)
 
-    async def unless_elected(self, call: Awaitable[_Response], than: int, besides: str) -> _Response:
-        """Await a long call to the broker at ``besides``, which would never answer if it were frozen.
+    async def watch(self, than: int, besides: str, silent_since: Callable[[], float]) -> None:
+        """Watch the broker at ``besides``, which would end no call and no stream if its machine were lost.
+
+        A broker that still answers is never left, so that it can finish a handover.
+
+        Args:
+            silent_since: returns the event loop's time since which the caller has waited for that broker.
 
         Raises:
-            NoLeaderError: another broker leads in a term after ``than``, so the call has been cancelled.
+            NoLeaderError: that broker is silent, and another one leads in a term after ``than``.
         """
-        answer = asyncio.ensure_future(call)
-        tasks: list[asyncio.Task[Any]] = [answer]
-        try:
-            await asyncio.wait(tasks, timeout=_ELECTION_SECONDS)
-            if not answer.done():
-                # The look has its own task, so that it never delays the answer.
-                tasks.append(asyncio.create_task(self._until_elected(than, besides)))
-                await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            if answer.done():
-                return answer.result()
-            tasks[1].result()
-            raise NoLeaderError("the leader has been replaced")
-        finally:
-            if len(tasks) > 1 or not answer.done():
-                await cancel(tasks)
+        now = asyncio.get_running_loop().time
+        while True:
+            if (left := silent_since() + _SILENCE_SECONDS - now()) > _TIMER_SECONDS:
+                await asyncio.sleep(left)
+            elif await self.exists(than, besides):
+                raise _replaced()
+            else:
+                await self.elections.wait(_RENEWAL_SECONDS)
 
-    async def _until_elected(self, than: int, besides: str) -> None:
-        while not await self.exists(than, besides):
-            await asyncio.sleep(_ELECTION_SECONDS)
+    async def unless_elected(self, call: Awaitable[_Response], than: int, besides: str) -> _Response:
+        """Await a call to the broker at ``besides``, and cancel it when ``watch`` raises.
+
+        Most calls are answered quickly, so they cost only a timer, and no task.
+
+        Raises:
+            NoLeaderError: the call has been cancelled, and may or may not have taken effect.
+        """
+        loop, limit = asyncio.get_running_loop(), asyncio.timeout(None)
+        began = loop.time()
+        watching: list[asyncio.Task[None]] = []
+
+        async def interrupt() -> None:
+            with suppress(NoLeaderError):
+                await self.watch(than, besides, lambda: began)
+            limit.reschedule(began)
+
+        timer = loop.call_later(_SILENCE_SECONDS, lambda: watching.append(loop.create_task(interrupt())))
+        try:
+            async with limit:
+                return await call
+        except TimeoutError:
+            raise _replaced() from None
+        finally:
+            timer.cancel()
+            if watching:
+                await cancel(watching)
 
     async def close(self) -> None:
         """End the shared look. The owner cancels ``elections.calls`` together with its own tasks."""

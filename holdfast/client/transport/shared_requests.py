@@ -48,7 +48,8 @@ class SharedRequests:
         self._under_way = 0
         self._alarm = Alarm(self._flush)
         self._alone_until = -math.inf
-        self.tasks: dict[asyncio.Task[None], None] = {}
+        #: The task that receives the results of each shared request, with the tries in that request.
+        self.tasks: dict[asyncio.Task[None], list[_Try]] = {}
 
     async def send(
         self, endpoint: Endpoint, request: bus_pb2.TransactRequest, timeout: float
@@ -81,10 +82,19 @@ class SharedRequests:
             return await endpoint.unary(method, request, max(own.deadline - loop.time(), 0.001))
         except TimeoutError:
             raise rpc_failure("Deadline Exceeded", grpc.StatusCode.DEADLINE_EXCEEDED) from None
+        except asyncio.CancelledError:
+            self._cancel_unwanted()
+            raise
         finally:
             self._under_way -= 1
             if self._unsent and self._under_way <= sum(map(len, self._unsent.values())):
                 self._alarm.ring_by(loop.time() + _JOIN_SECONDS)
+
+    def _cancel_unwanted(self) -> None:
+        """Cancel the requests for which no caller waits, so that a broker which thaws does not serve them."""
+        for task, tries in self.tasks.items():
+            if all(each.answer.done() for each in tries):
+                task.cancel()
 
     def _flush(self) -> None:
         unsent, self._unsent = self._unsent, {}
@@ -109,7 +119,7 @@ class SharedRequests:
             except UnavailableError:  # The process is forking. Send singly, which waits out the fork.
                 _answer_rest(part, None)
                 continue
-            self.tasks[task] = None
+            self.tasks[task] = part
             task.add_done_callback(self.tasks.pop)
 
     async def _receive(

@@ -53,21 +53,6 @@ async def test_a_frozen_member_ignores_an_assignment_from_a_replaced_leader() ->
     assert told == []
 
 
-async def test_a_member_asks_other_brokers_for_the_leader_when_its_broker_is_silent(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(group_stream, "_SILENCE_SECONDS", 0.0)
-    member = Member()
-    member.link.connection, member.link._server = Mock(), "silent:1"
-    member.link.connection.newer_leader = AsyncMock(side_effect=[False, True])
-    member.link._turned = member.link.loop.time()
-    with pytest.raises(NoLeaderError):
-        await member.link._watch()
-    assert [call.kwargs for call in member.link.connection.newer_leader.await_args_list] == [
-        {"besides": "silent:1"}
-    ] * 2
-
-
 async def test_the_wait_for_at_most_once_records_ends_when_the_connection_breaks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -176,22 +161,17 @@ async def test_waiting_for_settlement_sends_one_reminder_to_the_broker() -> None
     await waiting
 
 
-@pytest.mark.parametrize(("records", "spared"), [((), "leader:1"), ((0,), "")])
-async def test_an_idle_member_that_was_frozen_asks_other_brokers_for_the_leader(
-    monkeypatch, records, spared
-) -> None:
-    monkeypatch.setattr(group_stream, "_SILENCE_SECONDS", 0.0)
+@pytest.mark.parametrize(("records", "rounds"), [((), 21), ((0,), 1)])
+async def test_an_idle_member_that_was_frozen_rarely_asks_its_leader(monkeypatch, records, rounds) -> None:
+    monkeypatch.setattr(group_stream, "_WATCH_SECONDS", 0.0)
     member = Member()
     member.connect(0)
     if records:
         member.hand(0, *records)
-    member.link.connection, member.link._server = (
-        Mock(newer_leader=AsyncMock(side_effect=[False, True])),
-        "leader:1",
-    )
+    member.link.connection = Mock(newer_leader=AsyncMock(return_value=True))
+    member.link._each_second = Mock()
     member.link._turned = member.link.loop.time() - 2
     with pytest.raises(NoLeaderError):
         await member.link._watch()
-    assert member.link.connection.newer_leader.await_args_list[0].kwargs == {"besides": spared}
-    if not records:
-        assert member.link._stood_still(member.link.loop.time()), "its next message is checked"
+    assert member.link._each_second.call_count == rounds
+    assert member.link._stood_still(member.link.loop.time()), "its next message is checked"
