@@ -47,6 +47,9 @@ failover
     another: the longest time without an acknowledgement from the kill on, in ms. Then the node is
     restarted, and once it is in sync the next leader is killed. By default twenty times over all
     rounds: median and worst.
+frozen-leader
+    The same with SIGSTOP, so that the leader closes no connection, as if its machine were lost. The frozen
+    node is killed and restarted once a record has been acknowledged.
 cpu, written
     Processor seconds (user and system; the client's and all nodes') and bytes that the nodes gave to the
     page cache for writing (``write_bytes``) during pipelined-100, per million records.

@@ -55,7 +55,7 @@ async def measure(cluster: Cluster, workload: Workload, given: Parameters, log: 
     keep(worker.pid)
     try:
         async with asyncio.timeout(limit):
-            cell = await _Conversation(cluster, worker).run()
+            cell = await _Conversation(cluster, worker, freezes=workload.freezes).run()
     except TimeoutError:
         cell = _failed(f"not done after {limit:.0f} s") | {"stalled": True}
     except Unsupported as error:
@@ -75,7 +75,10 @@ async def measure(cluster: Cluster, workload: Workload, given: Parameters, log: 
 class _Conversation:
     """The messages of one worker, answered."""
 
-    def __init__(self, cluster: Cluster, worker: asyncio.subprocess.Process) -> None:
+    def __init__(
+        self, cluster: Cluster, worker: asyncio.subprocess.Process, *, freezes: bool = False
+    ) -> None:
+        self._freezes = freezes
         self._cluster = cluster
         self._worker = worker
         self._before: Usage | None = None
@@ -83,6 +86,7 @@ class _Conversation:
         self._peak = 0
         self._pss = 0
         self._killed: int | None = None
+        self._frozen: int | None = None
         self._note: str | None = None
 
     async def run(self) -> Cell:
@@ -91,6 +95,7 @@ class _Conversation:
             return await self._answer()
         finally:
             sampler.cancel()
+            self._kill_frozen()
             await asyncio.gather(sampler, return_exceptions=True)
 
     async def _answer(self) -> Cell:
@@ -139,11 +144,19 @@ class _Conversation:
         except Exception as error:  # noqa: BLE001  (any library's error)
             return self._fewer(error)
         began = time.monotonic()
-        await asyncio.to_thread(self._cluster.kill, self._killed)
+        self._frozen = self._killed if self._freezes else None
+        await asyncio.to_thread(self._cluster.freeze if self._freezes else self._cluster.kill, self._killed)
         return {"began": began, "gone": time.monotonic()}
+
+    def _kill_frozen(self) -> None:
+        """Kill a frozen node, because a lost machine comes back with new processes."""
+        node, self._frozen = self._frozen, None
+        if node is not None:
+            self._cluster.kill(node)
 
     async def _restart(self, node: int) -> dict[str, float]:
         """Says ``ended`` when the node does not come back; the cell keeps what was measured, and a note."""
+        self._kill_frozen()
         try:
             async with asyncio.timeout(_RESTART_SECONDS):
                 await self._cluster.restart(node)

@@ -56,7 +56,7 @@ OPTIONS = (
     Option("--workloads", type=_names(WORKLOADS), help="separated by commas; all"),
     Option("--rounds", 3, quick=1, type=_positive, help="repetitions, interleaved"),
     Option("--seconds", 4, quick=1, type=_positive, help="of each throughput workload"),
-    Option("--failovers", 20, quick=2, type=_positive, help="kills per system in all"),
+    Option("--failovers", 20, quick=2, type=_positive, help="kills, and freezes, per system in all"),
     Option("--json", type=Path, metavar="FILE", help="write everything, also as it comes"),
     Option("--chart", type=Path, metavar="FILE", help="write the SVG"),
     Option("--write", action="store_true", help="renew benchmarks/comparison.md, its chart and its data"),

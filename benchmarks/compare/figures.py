@@ -58,9 +58,8 @@ def _plain(workload: str, name: str) -> Callable[[Cells], Samples]:
     return lambda cells: [cells[workload].cell["figures"][name]]
 
 
-def _kills(cells: Cells) -> Samples:
-    samples: Samples = cells["failover"].cell["figures"]["samples"]
-    return samples
+def _pauses(workload: str) -> Callable[[Cells], Samples]:
+    return lambda cells: cells[workload].cell["figures"]["samples"]
 
 
 def _cpu(cells: Cells) -> Samples:
@@ -104,6 +103,7 @@ _DELIVERY = "Publish to delivery, 100 B"
 _READING = "Reading"
 _SINGLES = "Reading records that were published one at a time, 100 B"
 _FAILOVER = "Failover: kill -9 of the leader to the first new acknowledgement"
+_FROZEN = "Failover: SIGSTOP of the leader to the first new acknowledgement"
 _COST = "What a million records of 100 B cost (pipelined publish), and memory"
 
 FIGURES = {
@@ -160,8 +160,10 @@ FIGURES = {
             "live-groups",
             lambda cells: [broker_micros(cells["live-groups"].cell)],
         ),
-        Figure("failover", _FAILOVER, "median", "ms", False, "failover", _kills),
-        Figure("failover.worst", _FAILOVER, "worst", "ms", False, "failover", _kills, max),
+        Figure("failover", _FAILOVER, "median", "ms", False, "failover", _pauses("failover")),
+        Figure("failover.worst", _FAILOVER, "worst", "ms", False, "failover", _pauses("failover"), max),
+        Figure("frozen", _FROZEN, "median", "ms", False, "frozen-leader", _pauses("frozen-leader")),
+        Figure("frozen.worst", _FROZEN, "worst", "ms", False, "frozen-leader", _pauses("frozen-leader"), max),
         Figure("cpu", _COST, "processor, client and nodes", "s", False, "pipelined-100", _cpu),
         Figure("written", _COST, "written by the nodes", "MB", False, "pipelined-100", _written),
         Figure("memory", _COST, "anonymous memory of the nodes, peak", "MB", False, "pipelined-100", _memory),
@@ -212,7 +214,7 @@ def _failure(result: Result) -> str | None:
 def _note(result: Result) -> str | None:
     """Say what a figure lacks. The note of a failover can quote an error."""
     note: str | None = result.cell.get("note")
-    if note and result.workload == "failover":
+    if note and result.workload in ("failover", "frozen-leader"):
         return "the cluster did not recover in time, so the run ended early and may understate the outage"
     return note
 

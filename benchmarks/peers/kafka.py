@@ -264,6 +264,7 @@ _COMMON: dict[str, Any] = {
     "log_level": 2,
 }
 _PRODUCER = {**_COMMON, "acks": "all", "enable.idempotence": True, "compression.type": "none"}
+_IMPATIENT = {"socket.timeout.ms": "1000", "socket.connection.setup.timeout.ms": "1000"}
 
 #: Records handed to librdkafka in one call; how many of them (or such calls) may wait for acknowledgement.
 _CHUNK = 10_000
@@ -290,6 +291,7 @@ class KafkaClient(Client):
         super().__init__(addresses)
         self._bootstrap = {"bootstrap.servers": ",".join(addresses)}
         self._publisher: _Publisher | None = None
+        self._impatient: _Publisher | None = None
         self._bulk: confluent_kafka.Producer | None = None
         self._bulk_errors: list[confluent_kafka.KafkaError] = []
         self._flushing: asyncio.Task[int] | None = None
@@ -299,8 +301,8 @@ class KafkaClient(Client):
         """A client that only reads has no producer, one that only publishes has no consumer: see there."""
 
     async def close(self) -> None:
-        if self._publisher:
-            await self._publisher.close()
+        for publisher in filter(None, (self._publisher, self._impatient)):
+            await publisher.close()
         for consumer in self._replaying:
             await asyncio.to_thread(consumer.close)
 
@@ -339,8 +341,10 @@ class KafkaClient(Client):
         await self._publisher.publish(topic, payload)
 
     async def publish_through_failure(self, topic: str, payload: bytes) -> None:
-        """librdkafka tries again by itself, for up to ``delivery.timeout.ms`` (five minutes)."""
-        await self.publish(topic, payload)
+        """Let librdkafka retry. It gives up a request after 1 s, because its default would wait for 60 s."""
+        if self._impatient is None:
+            self._impatient = _Publisher(self._bootstrap | _IMPATIENT)
+        await self._impatient.publish(topic, payload)
 
     async def publish_all(self, topic: str, payloads: Sequence[bytes], times: int) -> None:
         producer = self._bulk_producer()

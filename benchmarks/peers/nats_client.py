@@ -136,6 +136,7 @@ class Client(system.Client):
 
         nats-py reconnects to another server by itself. A publish without an answer is given up after a
         quarter of a second: the default of five would hide the moment in which the new leader is there.
+        A server that then misses a ping for a second is left, because the default pings take minutes.
         """
         connection = self._by_topic.get(topic) or await self._leader(topic)
         headers = {"Nats-Msg-Id": uuid.uuid4().hex}
@@ -144,6 +145,10 @@ class Client(system.Client):
             try:
                 await jetstream.publish(topic, payload, timeout=0.25, headers=headers)
             except nats.errors.Error:
+                try:
+                    await connection.flush(timeout=1)
+                except nats.errors.Error:
+                    await connection.force_reconnect()
                 await asyncio.sleep(0.01)
             else:
                 return

@@ -26,7 +26,8 @@ INSTALL = "apt-get install rabbitmq-server"
 #: Flags of the Erlang machine, after those of the distribution, which already switch busy waiting off
 #: (``+sbwt none``). Unbound schedulers: by default each node binds its first scheduler to the first core, so
 #: three nodes on one machine would queue for that core while the other is idle.
-ERLANG = "+stbt u"
+#: A silent node is given up after about 10 s instead of 60 s, or a freeze would measure only that wait.
+ERLANG = "+stbt u -kernel net_ticktime 10"
 
 _CONFIGURATION = """\
 listeners.tcp.local = 127.0.0.1:{amqp}

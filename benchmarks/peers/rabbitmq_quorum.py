@@ -31,7 +31,7 @@ _ACK_EVERY = 500
 #: Nothing comes for so long while records are missing: they are gone.
 _IDLE_SECONDS = 5.0
 #: A record not confirmed for so long is published again on another connection.
-_PATIENCE_SECONDS = 10.0
+_PATIENCE_SECONDS = 2.0
 
 _PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
@@ -316,7 +316,7 @@ async def _open(address: str) -> AsyncioConnection:
         opened.set_exception(error if isinstance(error, AMQPError) else AMQPError(str(error)))
 
     AsyncioConnection(
-        pika.ConnectionParameters(host, int(port)),
+        pika.ConnectionParameters(host, int(port), stack_timeout=_PATIENCE_SECONDS),
         on_open_callback=opened.set_result,
         on_open_error_callback=failed,
     )

@@ -27,7 +27,7 @@ _CREDIT = 50
 _STORE_EVERY = 10_000
 #: A question to a node, and a record's confirmation, while nodes are dying.
 _ANSWER_SECONDS = 1.0
-_PATIENCE_SECONDS = 10.0
+_PATIENCE_SECONDS = 2.0
 _RETRY_SECONDS = 0.01
 
 T = TypeVar("T")
@@ -260,6 +260,7 @@ class StreamClient(system.Client):
             except _BROKEN as error:
                 if isinstance(error, TimeoutError):
                     self._first += 1  # a node may be there and not answer: ask another one
+                    self._publishers.pop(topic, None)  # A frozen leader does not end its publishers.
                 self._suspect = isinstance(error, TimeoutError)
                 await asyncio.sleep(_RETRY_SECONDS)
 

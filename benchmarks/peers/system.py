@@ -7,8 +7,10 @@ that its processor time is counted apart. Both are made by name from ``catalog.S
 from __future__ import annotations
 
 import os
+import signal
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar
 
@@ -73,6 +75,12 @@ class Cluster(ABC):
     @abstractmethod
     def kill(self, node: int) -> None:
         """``kill -9`` of every process of one node, and nothing else. Returns at once."""
+
+    def freeze(self, node: int) -> None:
+        """Stop every process of one node. Like a lost machine, the node closes no connection."""
+        for pid in self.pids()[node]:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGSTOP)
 
     @abstractmethod
     async def restart(self, node: int) -> None:

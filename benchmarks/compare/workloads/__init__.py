@@ -24,6 +24,8 @@ class Workload:
     needs: str | None = None
     #: It asks for the leader to be killed, ``Parameters.times`` times.
     kills: bool = False
+    #: The leader is frozen instead, and killed only before its restart.
+    freezes: bool = False
 
 
 WORKLOADS = {
@@ -47,5 +49,6 @@ WORKLOADS = {
         Workload("group-singles", singles.backlog, needs="replay-singles"),
         Workload("live-groups", singles.live_groups),
         Workload("failover", failover.failover, kills=True),
+        Workload("frozen-leader", failover.failover, kills=True, freezes=True),
     )
 }

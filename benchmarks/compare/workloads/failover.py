@@ -1,4 +1,4 @@
-"""Kill -9 of the topic's leader to the first new acknowledgement, as a publishing client sees it."""
+"""Measures the pause that a publishing client sees when the topic's leader is killed or frozen."""
 
 from __future__ import annotations
 

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import call, create_autospec
 
 import pytest
 
@@ -86,6 +87,15 @@ async def test_a_workload_that_hangs_is_given_up_and_ended(
     with pytest.raises(ProcessLookupError):
         os.killpg(ended[0], 0)
     assert processes._keeper._shell is None, "there is nothing to keep, and nobody would wait for the keeper"
+
+
+@pytest.mark.parametrize("restarts", [True, False])
+async def test_a_frozen_leader_is_killed_before_its_restart_or_at_the_end(restarts) -> None:
+    cluster = create_autospec(Cluster, instance=True)
+    cluster.leader_of.return_value = 2
+    said: Any = Said({"event": "kill", "topic": "t"}, *[{"event": "restart"}] * restarts, RESULT)
+    await cell._Conversation(cluster, said, freezes=True).run()
+    assert cluster.mock_calls[1:] == [call.freeze(2), call.kill(2), *[call.restart(2)] * restarts]
 
 
 async def test_a_node_that_does_not_return_ends_its_wait(
