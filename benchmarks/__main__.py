@@ -12,6 +12,7 @@ from benchmarks.options import refuse
 BENCHMARKS = {
     "compare": ("compare.command", "Holdfast beside other systems"),
     "handlers": ("handlers.command", "handlers with various options, beside FastStream on NATS"),
+    "service": ("service.command", "outbox, relay and once=, beside Procrastinate, PgQueuer and Celery"),
     "check": ("compare.check", "this checkout beside the last release"),
     "growth": ("growth.command", "a long log, 1,000 partitions, and a network that drops all packets"),
     "archive": ("archive", "a history of ten times the quota, and the speed of archiving and cold reads"),
@@ -31,7 +32,6 @@ BENCHMARKS = {
     "memory": ("memory", "a broker's memory when clients send more than it can store"),
     "merged": ("merged", "a merged replay of ten topics, beside a replay of one"),
     "named-replays": ("named_replays", "publishing and live latency during a named replay"),
-    "once": ("once", "a handler with once=database, beside one with a handwritten inbox"),
     "receive": ("receive", "callers of Receive, beside a pull consumer of NATS"),
     "routes": ("routes", "publishing with routes, and the time until a copy arrives"),
     "schemas": ("schemas", "what checking records against a schema costs a broker"),

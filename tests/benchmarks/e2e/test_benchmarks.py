@@ -16,6 +16,7 @@ PARTS = {
     "compare": ["--systems=holdfast", "--workloads=sequential"],
     "check": ["--only", "live-groups"],
     "handlers": ["--alone", "--only", "once-by-key", "latency"],
+    "service": ["--only", "tutorial", "batched"],
     "receive": ["--alone", "--only", "1x1", "8x10"],
     "growth": ["--only=partitions", "--seconds=0.05"],
     "costly-conditions": ["--only=small lists"],
