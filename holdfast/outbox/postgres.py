@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, overload
+from weakref import WeakSet
 
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
@@ -16,10 +17,14 @@ from holdfast.database.postgres import (
     tuple_rows,
 )
 from holdfast.database.styles import for_psycopg
+from holdfast.outbox.pace import Location, wake
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres
 
 if TYPE_CHECKING:
     from holdfast.database.postgres import Async, Sync
+
+#: The connections that a relay has switched to autocommit.
+_switched: WeakSet[Sync] = WeakSet()
 
 
 class PostgresOutbox(Rows):
@@ -99,6 +104,7 @@ class PostgresOutbox(Rows):
             return self._put(connection, row)
         check_transaction(plain(connection))
         plain(connection).execute(self._put_sql, row)
+        wake(self._location(connection))  # psycopg reports no commit, so the relay reads often from now on.
         return None
 
     @overload
@@ -120,6 +126,22 @@ class PostgresOutbox(Rows):
     async def _put(self, connection: Async, row: dict[str, Any]) -> None:
         await check_transaction_async(connection)
         await connection.execute(self._put_sql, row)
+        wake(self._location(connection))
+
+    def _prepare(self, connection: Any) -> None:
+        from psycopg import Connection  # noqa: PLC0415
+
+        if isinstance(connection, Connection) and not connection.autocommit:
+            connection.commit()  # The program's `connect` may have changed settings.
+            connection.autocommit = True
+            _switched.add(connection)
+
+    def _restore(self, connection: Any) -> None:
+        if connection in _switched and not connection.closed:
+            connection.autocommit = False
+
+    def _location(self, connection: Any) -> Location:
+        return Location(self.table, connection.pgconn.db.decode(errors="replace"))
 
     def _dialect(self, connection: Any) -> Dialect:
         return self._only

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Mapping
+from functools import cache
 from typing import TYPE_CHECKING, Any, overload
 
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.times import Time
 from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, through
+from holdfast.outbox.pace import Location, has_relays, wake
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection, MetaData
 
     from holdfast.database.sqlalchemy import Async, Sync
+
+#: Under this key, a connection's ``info`` has the outboxes that it has written since it left the pool.
+_WRITTEN = "holdfast.outboxes"
 
 
 class SqlAlchemyOutbox(Rows):
@@ -101,6 +106,8 @@ class SqlAlchemyOutbox(Rows):
             _load_expired_columns(value)
             row = self.row(topic, value, key, headers, idempotency_key, timestamp)
             execute(connection, self._put_sql, row)
+            if has_relays():
+                connection.info.setdefault(_WRITTEN, set()).add(self._location(connection))
 
         return through(session, work, flush=True)
 
@@ -115,6 +122,16 @@ class SqlAlchemyOutbox(Rows):
     def _create(self, connection: Connection) -> None:
         connection.exec_driver_sql(self._dialect(connection).create)
 
+    def _prepare(self, connection: Any) -> None:
+        _wake_at_checkins()
+        # A listener of `begin` may rely on its transaction, for example with SET LOCAL.
+        if connection.dialect.name == "postgresql" and not connection.dispatch.begin:
+            connection.commit()  # The program's `connect` may have changed settings.
+            connection.execution_options(isolation_level="AUTOCOMMIT")
+
+    def _location(self, connection: Any) -> Location:
+        return Location(self.table, connection.engine.url.database or "")
+
     def _dialect(self, connection: Any) -> Dialect:
         return of_dialect(connection, self._dialects)
 
@@ -125,6 +142,21 @@ class SqlAlchemyOutbox(Rows):
 
     def _change(self, connection: Any, text: str, values: Mapping[str, Any]) -> None:
         execute(connection, text, values)
+
+
+@cache
+def _wake_at_checkins() -> None:
+    """Wake the relay whenever a connection that has put an event returns to its pool.
+
+    A session or a block of ``engine.begin`` returns its connection right after the commit. SQLAlchemy's event
+    ``commit`` comes before the commit, when the relay would not see the row yet.
+    """
+    from sqlalchemy import Pool, event  # noqa: PLC0415
+
+    @event.listens_for(Pool, "checkin")
+    def checked_in(_: object, entry: Any) -> None:
+        for location in entry.info.pop(_WRITTEN, ()):
+            wake(location)
 
 
 def _load_expired_columns(value: object) -> None:

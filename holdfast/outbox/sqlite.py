@@ -10,6 +10,7 @@ from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.times import Time
 from holdfast.database.sqlite import change, checked, in_transaction
+from holdfast.outbox.pace import wake
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_sqlite
 
 
@@ -51,6 +52,7 @@ class SqliteOutbox(Rows):
         """
         row = self.row(topic, value, key, headers, idempotency_key, timestamp)
         change(in_transaction(connection), self._put_sql, row)
+        wake(self._location(connection))  # sqlite3 reports no commit, so the relay reads often from now on.
 
     def resend(self, connection: sqlite3.Connection, topic: str | None = None) -> int:
         """Queue the set-aside rows again, and return their number. The caller commits."""

@@ -14,7 +14,8 @@ from holdfast.database.styles import for_psycopg
 from holdfast.inbox.marks import Marks
 from holdfast.inbox.statements import Statements, Steps, for_postgres, for_sqlite, run
 from holdfast.integrations.django.project import database_alias
-from holdfast.outbox.rows import Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
+from holdfast.outbox.pace import Location, has_relays, wake
+from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
 
 _T = TypeVar("_T")
 
@@ -25,6 +26,11 @@ def _execute(connection: Any, text: str, values: Mapping[str, Any]) -> Any:
         # Django accepts psycopg's style of parameters for every database.
         cursor.execute(for_psycopg(text.replace("%", "%%")), values)
         return cursor.fetchall() if cursor.description else cursor.rowcount
+
+
+def wake_relay() -> None:
+    """Wake the relay of the project's outbox, if it runs in this process."""
+    wake(Location(TABLE, ""))
 
 
 class Outbox(Rows):
@@ -39,6 +45,9 @@ class Outbox(Rows):
                 f"{connection.alias!r}, so a rollback would not remove the record: see HOLDFAST['DATABASE']"
             )
         _execute(connection, self._put_sql, row)
+        # Django refuses `on_commit` in a transaction that the program commits by hand.
+        if has_relays() and (connection.in_atomic_block or connection.get_autocommit()):
+            connection.on_commit(wake_relay)
 
     def resend(self, topic: str | None) -> int:
         """Return the rows that were set aside to the relay, and count them."""

@@ -20,8 +20,9 @@ from holdfast.errors import FailedPreconditionError, RecordTooLargeError
 from holdfast.inbox import PostgresInbox, SqliteInbox
 from holdfast.integrations.django import bus, project, publish, resend, subscriber
 from holdfast.integrations.django.framework import task_backends
+from holdfast.integrations.django.relay import ProjectRelay
 from holdfast.integrations.django.tables.models import Inbox, Outbox
-from holdfast.outbox import DatabaseError, PostgresOutbox, SqliteOutbox
+from holdfast.outbox import DatabaseError, PostgresOutbox, SqliteOutbox, pace
 from holdfast.testing.django import HoldfastMixin, project_test_bus
 
 from .handlers import book, steps, write
@@ -58,6 +59,24 @@ def test_an_event_is_stored_if_and_only_if_its_transaction_commits(django_bus, m
     first = django_bus.records("booked")[0]
     assert (first.key, dict(first.headers)) == (b"k", {"customer": b"ada"})
     assert not Outbox.objects.exists()
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_commit_wakes_the_relay_of_this_process():
+    relay = Mock()
+    woken = relay.loop.call_soon_threadsafe
+    with patch.dict(pace._listening, {relay: ProjectRelay()._location(connection)}):
+        with transaction.atomic():
+            publish("booked", "in a transaction")
+            assert woken.call_count == 0
+        assert woken.call_count == 1
+        publish("booked", "alone")
+        assert woken.call_count == 2
+        transaction.set_autocommit(False)
+        publish("booked", "committed by hand")
+        transaction.commit()
+        transaction.set_autocommit(True)
+    assert Outbox.objects.count() == 3
 
 
 def test_an_event_keeps_the_trace_of_its_request(django_bus):
