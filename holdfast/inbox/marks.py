@@ -96,7 +96,7 @@ class Marks:
 
     def mark(self, record: Record) -> dict[str, Any]:
         """Return the record's mark: its position or, for a redriven record, the original's position."""
-        return self._at(*_origin(record))
+        return self._at(*original_place(record))
 
     def _at(self, topic: str, part: int, off: int, append_us: int) -> dict[str, Any]:
         return {"consumer": self.consumer, "topic": topic, "part": part, "off": off, "append_us": append_us}
@@ -124,7 +124,7 @@ class Marks:
             ours = written.setdefault((self.table, self.consumer), set())
             place = (*record[:3], record.append_time_us)
             if marked:
-                ours.update((place, _origin(record)))
+                ours.update((place, original_place(record)))
             elif place not in ours:
                 self._warn_of_earlier_test(record)
                 return False
@@ -177,7 +177,7 @@ class Marks:
                 "record. If that call used reject(), raise RejectRecord there instead, which rolls back. To "
                 "handle this record again, publish it as a new record (said up to ten times a minute)"
             )
-            logger.warning(text, self.consumer, format_place(*_origin(record)[:3]))
+            logger.warning(text, self.consumer, format_place(*original_place(record)[:3]))
 
     def _warn_of_earlier_test(self, record: Record) -> None:
         text = (
@@ -216,7 +216,7 @@ class Marks:
         Raises:
             MarkExpiredError: the record is replayed, and so old that an earlier mark may have been pruned.
         """
-        if marked_now and record.replay and self._now() - _origin(record)[3] / 1e6 >= self.keep:
+        if marked_now and record.replay and self._now() - original_place(record)[3] / 1e6 >= self.keep:
             raise MarkExpiredError(
                 f"replay {record.replay} brings a record that is older than the inbox keeps marks "
                 f"(keep={self.keep:g}), so its effect may have happened already. After a mistake, cancel the "
@@ -271,7 +271,7 @@ def _checked(keep: Duration) -> float:
     return keep
 
 
-def _origin(record: Record) -> tuple[str, int, int, int]:
+def original_place(record: Record) -> tuple[str, int, int, int]:
     """Return the place and the append time of a record, or of its original if the record is a copy."""
     return origin(record.topic, record.headers) or (
         record.topic,

@@ -1,28 +1,51 @@
 """Decides whether a handler's work commits with its mark, for ``once=database`` and Django's ``once=True``.
 
-An integration supplies a *marking transaction*. That context manager inserts the record's mark, and yields
-the handler's session, or ``HANDLED`` if the mark was there. It commits unless its block raises an exception.
+An integration supplies a *marking transaction*. That context manager calls ``mark_call``, and yields the
+handler's session, or ``HANDLED`` if all marks were there. It commits unless its block raises an exception.
 """
 
 from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, suppress
 from typing import Any, Final
 
+from holdfast.client.handlers.atomic_batch import AtomicBatch
 from holdfast.client.handlers.context import Context
-from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
-from holdfast.client.model.verdict import Outcome
+from holdfast.client.handlers.own_outcomes import comes_again
+from holdfast.client.model.types import Record
+from holdfast.inbox.marks import original_place
 
 HANDLED: Final = object()
-
-_COMES_AGAIN = (Outcome.RETRY, Outcome.PARK, Outcome.RELEASE)
 
 
 class _LeftUndoneError(Exception):
     """Rolls back the work and the mark of a call that has returned, so that its retry is not skipped."""
+
+
+def batch_of(context: Context | None) -> AtomicBatch | None:
+    """Return the batch of a call, or None if its handler takes single records."""
+    return None if context is None else context._batch
+
+
+def mark_call(context: Context, begin: Callable[[Record], bool]) -> bool:
+    """Mark a call's records, and tell whether any of them is new. A batch keeps only its new records.
+
+    All workers insert marks in the same order. Otherwise the batches [a, b] and [b, a] could each take one
+    mark, and wait for the other. A redriven copy sorts as its original, whose mark it takes.
+
+    Args:
+        begin: marks one record, and tells whether that record is new.
+    """
+    if (batch := batch_of(context)) is None:
+        return begin(context.record)
+    are_new = [False] * len(batch.records)
+    for at, record in sorted(enumerate(batch.records), key=lambda pair: original_place(pair[1])):
+        are_new[at] = begin(record)
+    batch.keep(are_new)
+    return any(are_new)
 
 
 def call_once(
@@ -30,7 +53,7 @@ def call_once(
 ) -> Any:
     """Call a plain handler in a marking transaction. The context is None if a test calls the handler."""
     result = None
-    with suppress(_LeftUndoneError), transaction as session:
+    with _settling(context), transaction as session:
         if session is not HANDLED:
             result = call(session)
             _check_done(context, result)
@@ -41,7 +64,7 @@ async def await_once(
     transaction: AbstractAsyncContextManager[Any], context: Context, call: Callable[[Any], Awaitable[Any]]
 ) -> None:
     """Call an asynchronous handler in a marking transaction."""
-    with suppress(_LeftUndoneError):
+    with _settling(context):
         async with transaction as session:
             if session is not HANDLED:
                 result = await call(session)
@@ -51,14 +74,25 @@ async def await_once(
                 _check_done(context, result)
 
 
+@contextmanager
+def _settling(context: Context | None) -> Iterator[None]:
+    """Enclose a marking transaction, and let a batch's outcomes take effect only if it commits."""
+    if (batch := batch_of(context)) is not None:
+        batch.begin()
+    with suppress(_LeftUndoneError):
+        yield
+        if batch is not None:
+            batch.committed()
+
+
 def _check_done(context: Context | None, result: object) -> None:
-    """Roll back if the handler has left its record's work to a later call.
+    """Roll back if the handler has left a record's work to a later call.
 
     A handler that never saw ``given_up`` or ``lost`` as true has finished its work, even if it is late.
     """
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise _LeftUndoneError
-    if context is not None and (
-        context._saw_end or getattr(context.record[SUBSCRIPTION_FIELD], "own_outcome", None) in _COMES_AGAIN
-    ):
+    if context is not None and (context._saw_end or comes_again(context.record)):
+        raise _LeftUndoneError
+    if (batch := batch_of(context)) is not None and not batch.may_commit:
         raise _LeftUndoneError

@@ -50,6 +50,20 @@ class Site:
         usual = {"retry": holdfast.Retry(attempts=2), "dead_letter": "dead", "once": self.database}
         self.bus.subscriber("in", group="g", **usual | options)(self.handler(work))
 
+    def on_batches(self, work, **options):
+        """Subscribe a handler that calls ``work(session, records, context)``."""
+
+        def in_thread(values: list[bytes], records: list[holdfast.Record], db: Session, context):
+            assert values == [record.value for record in records]
+            work(db, records, context)
+
+        async def in_task(values: list[bytes], records: list[holdfast.Record], db: AsyncSession, context):
+            await db.run_sync(lambda plain: in_thread(values, records, plain, context))
+
+        usual = {"retry": holdfast.Retry(attempts=2), "dead_letter": "dead", "once": self.database}
+        usual |= {"batch": 8, "max_wait": 1, "ordering": "key"}
+        self.bus.subscriber("in", group="g", **usual | options)(in_task if self.is_async else in_thread)
+
     def test_bus(self, patience=60):
         return TestBus(self.bus, patience=patience)
 

@@ -34,7 +34,6 @@ def test_the_session_is_found(database, function):
 @pytest.mark.parametrize(
     ("function", "options", "reason"),
     [
-        (fits, {"batch": 2}, "batch="),
         (fits, {"semantics": "exactly_once"}, "database.put"),
         (fits, {"semantics": "at_most_once"}, "would not come again"),
         (fits, {"prune": print}, "leave out prune="),

@@ -39,7 +39,7 @@ class Context(Generic[State_co]):
         group: the name of the handler's group.
     """
 
-    __slots__ = ("_extend", "_saw_end", "_state", "_work", "group")
+    __slots__ = ("_batch", "_extend", "_saw_end", "_state", "_work", "group")
 
     def __init__(
         self, group: str, work: Work, extend: Callable[[float], object], state: State_co = NO_STATE
@@ -50,6 +50,8 @@ class Context(Generic[State_co]):
         self._state = state
         #: The handler has read ``given_up`` or ``lost`` as true; see ``inbox/once.py``.
         self._saw_end = False
+        #: The call's ``AtomicBatch``, if the handler takes batches. Importing that class would be circular.
+        self._batch: Any = None
 
     @property
     def state(self) -> State_co:

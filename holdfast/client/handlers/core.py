@@ -37,6 +37,7 @@ from holdfast.client.handlers.job import (
     Settle,
     Warn,
 )
+from holdfast.client.handlers.own_outcomes import comes_again
 from holdfast.client.handlers.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.prefetch import Prefetch
 from holdfast.client.handlers.queues import JobQueues
@@ -341,8 +342,8 @@ class RunnerCore:
         if call.state is _ABANDONED:
             self._abandoned -= 1
             self._steer(out)
-        elif call.held:
-            self._go_past_held(call, now, out)
+        elif call.is_void(error):
+            self._repeat_void(call, now, out)
         elif error is None:
             self._conclude(call, ACK, now, out, apart)
         else:
@@ -607,17 +608,12 @@ class RunnerCore:
             is_refused = isinstance(error, RetryLater) and not error.opens_breaker
             self._conclude(call, verdict, now, out, apart, is_refused=is_refused)
 
-    def _go_past_held(self, call: Call, now: float, out: list[Decision]) -> None:
-        """Take back the other records of a call that has met a held mark. No attempt is charged.
-
-        The call's result is ignored: PostgreSQL has aborted its transaction, even if the handler returned.
-        """
+    def _repeat_void(self, call: Call, now: float, out: list[Decision]) -> None:
+        """Take back the unsettled records of a void call. No attempt is charged."""
         if not self._flow_control.flows:
             self._conclude(call, RELEASE, now, out)
             return
-        for job in call.held:
-            self._release(self._queues.drop_behind(job.queue_id), out)
-        # Without halves, each held record would make the handler repeat all records before it.
+        # Without halves, each held or nacked record would make the handler repeat all records before it.
         self._put_back(call, out, in_halves=True)
 
     def _consume(self, call: Call, now: float, out: list[Decision], apart: Container[Job]) -> None:
@@ -631,6 +627,9 @@ class RunnerCore:
     def _put_back(self, call: Call, out: list[Decision], *, in_halves: bool) -> None:
         """Queue the unsettled records of a call again. No attempt is charged."""
         self._end_work(call)
+        for job in call.batch:
+            if job in call.held or comes_again(job.record):
+                self._release(self._queues.drop_behind(job.queue_id), out)
         self._release([job for job in call.batch if job.state is JobState.LEAVING], out)
         back = [job for job in call.batch if job.state is OPEN and self._holds(job.record)]
         for job in back if in_halves else ():

@@ -125,6 +125,8 @@ class Call:
     takes_deletion = False
     #: The jobs that were parked during the call, because another transaction holds their marks in an inbox.
     held: tuple[Job, ...] = ()
+    #: The transaction of ``once=`` for several records has not committed, so a return acknowledges none.
+    is_uncommitted = False
     #: The worker has warned that the call exceeds the group's ``max_lease``.
     has_overrun = False
 
@@ -163,6 +165,13 @@ class Call:
     def place(self) -> str:
         """Return the first record's place for logs, and the number of other records."""
         return self.batch[0].place + (f" and {len(self.batch) - 1} more" if len(self.batch) > 1 else "")
+
+    def is_void(self, error: BaseException | None) -> bool:
+        """Tell whether the call has rolled back, and its end says nothing about its unsettled records.
+
+        After a held mark, PostgreSQL has aborted the transaction, so any error is only a consequence.
+        """
+        return bool(self.held) or (error is None and self.is_uncommitted)
 
     def options(self, member: Options) -> Options:
         """Return the options of this call's own handler, or else ``member``, the member's options."""

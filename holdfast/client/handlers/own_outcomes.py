@@ -1,14 +1,19 @@
-"""Notes the outcomes that a handler reports itself, so that ``once=`` can read them at once."""
+"""Notes the outcomes that a handler reports itself, so that ``once=`` can read or defer them."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
+from functools import partial
 
+from holdfast.client.consuming.consumer import NOTHING
 from holdfast.client.consuming.from_threads import FromThreads
+from holdfast.client.consuming.membership import check_outcome
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import Outcome
+
+_COMES_AGAIN = (Outcome.RETRY, Outcome.PARK, Outcome.RELEASE)
 
 
 class OwnOutcomes(FromThreads):
@@ -21,7 +26,7 @@ class OwnOutcomes(FromThreads):
 
     def ack(self, record: Record) -> Awaitable[None]:
         """See ``Record.ack``."""
-        return _noted(record, Outcome.ACK, super().ack(record))
+        return _final(record, Outcome.ACK, partial(super().ack, record))
 
     def nack(self, record: Record, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
         """See ``Record.nack``."""
@@ -33,11 +38,25 @@ class OwnOutcomes(FromThreads):
 
     def reject(self, record: Record, error: str = "") -> Awaitable[None]:
         """See ``Record.reject``."""
-        return _noted(record, Outcome.REJECT, super().reject(record, error))
+        check_outcome(None, error)  # After the commit, it would be too late for this error.
+        return _final(record, Outcome.REJECT, partial(super().reject, record, error))
 
     def release(self, record: Record) -> Awaitable[None]:
         """See ``Record.release``."""
         return _noted(record, Outcome.RELEASE, super().release(record))
+
+
+def comes_again(record: Record) -> bool:
+    """Tell whether the handler has nacked, parked or released a record."""
+    return getattr(record[SUBSCRIPTION_FIELD], "own_outcome", None) in _COMES_AGAIN
+
+
+def _final(record: Record, outcome: Outcome, report: Callable[[], Awaitable[None]]) -> Awaitable[None]:
+    """Report an outcome after which the record does not come again, or defer it until its batch commits."""
+    if type(source := record[SUBSCRIPTION_FIELD]) is Delivery and source.deferred is not None:
+        source.deferred.append(report)
+        return NOTHING
+    return _noted(record, outcome, report())
 
 
 def _noted(record: Record, outcome: Outcome, result: Awaitable[None]) -> Awaitable[None]:

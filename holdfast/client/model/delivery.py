@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from holdfast.client.model.verdict import Outcome
 
 #: The position of ``subscription`` among the fields of a record.
@@ -21,6 +23,7 @@ class Delivery:
     __slots__ = (
         "_member",
         "broken_at",
+        "deferred",
         "follows_loss",
         "goes_first",
         "has_backlog",
@@ -47,6 +50,8 @@ class Delivery:
         self.follows_loss = False
         #: The first outcome that a handler has reported through `OwnOutcomes`. Each record has its own copy.
         self.own_outcome: Outcome | None = None
+        #: While a batch's transaction is open, `OwnOutcomes` collects acks and rejections in this list.
+        self.deferred: list[Callable[[], object]] | None = None
         #: The offset of each key's first nacked or lost record, by topic, partition and key.
         self.broken_at: dict[tuple[str, int, bytes | None], int] = {}
 

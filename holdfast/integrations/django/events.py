@@ -52,7 +52,8 @@ def subscriber(
     Args:
         once: run each call in a transaction with an inbox, so that its writes and events happen once. The
             transaction rolls back after ``nack``, ``park`` or ``release``, or if the handler has seen
-            ``given_up`` or ``lost`` as true.
+            ``given_up`` or ``lost`` as true. A ``batch`` has only the records without a mark, and commits as
+            a whole.
         options: those of ``holdfast.subscriber``.
     """
 

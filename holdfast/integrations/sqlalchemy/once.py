@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session
 
 from holdfast import Context
 from holdfast.common.written_marks import WrittenMarks
-from holdfast.inbox.once import HANDLED, await_once, call_once
+from holdfast.inbox.once import HANDLED, await_once, call_once, mark_call
 from holdfast.inbox.sqlalchemy import SqlAlchemyInbox
 from holdfast.integrations.sqlalchemy.engines import in_transaction
 from holdfast.integrations.sqlalchemy.sessions import MarkedSession, watched
@@ -43,7 +43,7 @@ class Once:
         self._watched = lru_cache(maxsize=1)(watched)
 
     def run(self, context: Context, call: Callable[[Any], Any]) -> Any:
-        """Mark the record in a new transaction. If the mark is new, pass the session to ``call``."""
+        """Mark the call's records in a new transaction. If any mark is new, pass the session to ``call``."""
         call_once(self._transaction(context), context, call)
 
     def prune(self, offsets: Mapping[tuple[str, int], int]) -> Any:
@@ -64,7 +64,7 @@ class Once:
     @contextmanager
     def _transaction(self, context: Context) -> Iterator[Any]:
         with self._watched(self._engine()).connect() as connection:
-            if not self._inbox.begin(connection, context.record):
+            if not self._mark(connection, context):
                 yield HANDLED
                 connection.commit()  # A skipped redrive has got a mark of its own.
                 return
@@ -73,6 +73,9 @@ class Once:
                 with self._as_running(context):
                     yield session
                 marked.commit()
+
+    def _mark(self, connection: Connection, context: Context) -> bool:
+        return mark_call(context, lambda record: self._inbox.begin(connection, record))
 
     def _marked(self, session: Session, connection: Connection, context: Context) -> MarkedSession:
         def mark_again() -> bool:
@@ -106,7 +109,7 @@ class AsyncOnce(Once):
     is_async = True
 
     async def run(self, context: Context, call: Callable[[Any], Any]) -> None:
-        """Mark the record in a new transaction. If the mark is new, pass the session to ``call``."""
+        """Mark the call's records in a new transaction. If any mark is new, pass the session to ``call``."""
         await await_once(self._async_transaction(context), context, call)
 
     async def prune(self, offsets: Mapping[tuple[str, int], int]) -> None:
@@ -117,7 +120,7 @@ class AsyncOnce(Once):
     @asynccontextmanager
     async def _async_transaction(self, context: Context) -> AsyncIterator[Any]:
         async with self._watched(self._engine()).connect() as connection:
-            if not await self._inbox.begin(connection, context.record):
+            if not await connection.run_sync(self._mark, context):
                 yield HANDLED
                 await connection.commit()
                 return

@@ -3,7 +3,7 @@
 The session works in a savepoint, so that its ``commit`` and ``rollback`` cannot separate work from mark. On
 PostgreSQL a savepoint costs two round trips, and most handlers call neither method. So there the session's
 first transaction has no savepoint: its ``commit`` does nothing, and after its ``rollback`` the mark is
-inserted again.
+inserted again. In a batch, a rollback fails the call instead, because it may have undone other records' work.
 
 The real commit happens inside the session's last ``commit``, just before the listeners of ``after_commit``.
 So the session's events come in their usual order, and ``after_transaction_end`` follows those listeners.
@@ -25,6 +25,7 @@ from sqlalchemy.orm import Session, SessionTransaction
 
 from holdfast import Context
 from holdfast.database.errors import DatabaseError
+from holdfast.inbox.once import batch_of
 from holdfast.integrations.sqlalchemy.endings import ends_transaction
 from holdfast.text.places import format_place
 
@@ -33,6 +34,10 @@ logger = logging.getLogger("holdfast.integrations")
 #: This is libpq's PQTRANS_INTRANS: a transaction is open, and has had no error.
 _SOUND = 2
 _ENDS = "the handler ends the transaction that holds the mark: call commit() and rollback() on its session"
+_BATCH_ROLLED_BACK = (
+    "the handler has rolled its session back, which may undo the work of other records in its batch: put the "
+    "work of one record in `with db.begin_nested():` instead"
+)
 _AFTER_END = (
     "the handler's transaction is committed, so its session runs no more SQL: open another session in the "
     "listener of after_commit"
@@ -66,6 +71,7 @@ class MarkedSession:
     ) -> None:
         self._session, self._connection, self._context, self._mark = session, connection, context, mark
         self._warn = warn
+        self._has_several = (batch := batch_of(context)) is not None and batch.has_several
         self._dialect = connection.dialect.name
         self._is_postgres = self._dialect == "postgresql"
         session.autobegin = True
@@ -150,7 +156,13 @@ class MarkedSession:
     def _mark_again(self, session: Session, ended: SessionTransaction) -> None:
         """Insert the mark again if a rollback without a savepoint has removed it."""
         has_savepoints = session.join_transaction_mode == "create_savepoint"
-        if ended.parent or has_savepoints or self._fault or self._connection.in_transaction():
+        if (
+            ended.parent
+            or has_savepoints
+            or self._has_several
+            or self._fault
+            or self._connection.in_transaction()
+        ):
             return
         self._fault = "the record's mark was lost in a rollback, and another call may have handled the record"
         self._is_own_work = True
@@ -161,9 +173,13 @@ class MarkedSession:
             self._is_own_work = False
         self._fault, self._transaction = None, self._connection.get_transaction()
 
+    def _check_rollback(self, _session: object, ended: SessionTransaction) -> None:
+        if self._has_several and ended.parent is None:
+            self._fault = self._fault or _BATCH_ROLLED_BACK
+
     def _refuse(self, fault: str) -> NoReturn:
         self._fault = self._fault or fault
-        raise DatabaseError(fault)
+        raise DatabaseError(self._fault)
 
     def _check_connection(self, _session: object, _transaction: object, connection: Connection) -> None:
         if connection is not self._connection:
@@ -214,6 +230,7 @@ def _forwarding(method: Callable[..., None]) -> Callable[..., None]:
 
 
 event.listen(Session, "after_begin", _forwarding(MarkedSession._check_connection))
+event.listen(Session, "after_soft_rollback", _forwarding(MarkedSession._check_rollback))
 event.listen(Session, "after_transaction_end", _forwarding(MarkedSession._mark_again))
 
 

@@ -1,4 +1,7 @@
-"""A worker that books orders. SESSIONS chooses the client, and KILLS lets some calls kill their process."""
+"""A worker that books orders.
+
+SESSIONS chooses the client, BATCH sets the size of batches, and KILLS lets some calls kill their process.
+"""
 
 import os
 import signal
@@ -41,8 +44,21 @@ async def book_async(number: int, db: AsyncSession):
     await db.run_sync(book, number)
 
 
+def book_batch(db: Session, records: list[holdfast.Record]):
+    for record in records:
+        record.ack()  # This must not outlive a kill before the commit.
+        book(db, int(record.value))
+
+
+async def book_batch_async(records: list[holdfast.Record], db: AsyncSession):
+    await db.run_sync(book_batch, records)
+
+
 database = database_at(os.environ["DATABASE_URL"])
 bus = holdfast.connect() if IS_ASYNC else holdfast.connect_sync(lazy=True)
 bus.include(database_at(os.environ["DIRECT_URL"]) if "DIRECT_URL" in os.environ else database)
 options = {"group": "billing", "ordering": "key", "concurrency": 4, "retry": holdfast.Retry(maximum=2)}
-bus.subscriber("orders", once=database.inbox("ledger"), **options)(book_async if IS_ASYNC else book)
+handler = book_async if IS_ASYNC else book
+if size := os.environ.get("BATCH"):
+    handler, options["batch"] = book_batch_async if IS_ASYNC else book_batch, int(size)
+bus.subscriber("orders", once=database.inbox("ledger"), **options)(handler)

@@ -105,8 +105,10 @@ def shop(postgres, brokers, tmp_path):
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("brokers", [3])
 @pytest.mark.parametrize("sessions", ["async", "sync"])
-def test_each_order_is_booked_once_through_kills_and_a_restart_of_postgres(shop, sessions, tmp_path):
-    with shop.running(*WORKER, "--workers=2", SESSIONS=sessions, KILLS=str(tmp_path / "died")) as workers:
+@pytest.mark.parametrize("batch", ["", "8"], ids=["single", "batch"])
+def test_each_order_is_booked_once_through_kills_and_a_restart_of_postgres(shop, sessions, batch, tmp_path):
+    variables = {"SESSIONS": sessions, "BATCH": batch, "KILLS": str(tmp_path / "died")}
+    with shop.running(*WORKER, "--workers=2", **variables) as workers:
         shop.order()
         shop.finish()
         assert (tmp_path / "died").exists()
@@ -139,7 +141,7 @@ def test_a_service_of_release_0_9_switches_and_rolls_back(shop):
         old = stack.enter_context(earlier())
         shop.until_booked_by(old)
         assert f"Holdfast is at {tree}" in shop.log.read_text()
-        for start in (lambda: shop.running(*WORKER), earlier):
+        for start in (lambda: shop.running(*WORKER), lambda: shop.running(*WORKER, BATCH="8"), earlier):
             shop.until_booked_by(new := stack.enter_context(start()))
             shop.begin_orders()
             old.kill()

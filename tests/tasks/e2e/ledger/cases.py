@@ -2,7 +2,7 @@
 
 import re
 from datetime import timedelta
-from unittest.mock import Mock, patch
+from unittest.mock import ANY, Mock, patch
 
 import pytest
 from django.core import checks
@@ -25,7 +25,7 @@ from holdfast.integrations.django.tables.models import Inbox, Outbox
 from holdfast.outbox import DatabaseError, PostgresOutbox, SqliteOutbox, pace
 from holdfast.testing.django import HoldfastMixin, project_test_bus
 
-from .handlers import book, steps, write
+from .handlers import batches, book, steps, write
 from .models import Entry
 
 #: With the second mark, the test has no transaction around it, and every commit is real.
@@ -411,13 +411,30 @@ def test_an_unsupported_database_is_named(db):
             publish("booked", "text")
 
 
+@with_and_without_commits
+@pytest.mark.parametrize("trouble", ["raise", "nack", "park", "release", "hide an error"])
+def test_a_batch_commits_as_a_whole_and_gets_only_new_records(django_bus, mode, trouble):
+    batches.clear()
+    bus.publish_many("lines", ["a", "reject", trouble, "b"])
+    django_bus.advance(20)
+    assert batches[0] == ["a", "reject", trouble, "b"]
+    assert entries() == ["a in attempt 1", "reject in attempt 1", ANY, "b in attempt 1"]
+    assert values(django_bus, "dead") == ["reject"]
+
+    batches.clear()
+    Inbox.objects.filter(consumer="sum", off__in=[0, 3]).delete()
+    bus.seek_group("sum", to="earliest")
+    django_bus.advance(20)
+    assert batches == [["a", "b"]]
+
+
 def test_handlers_that_cannot_work_are_refused():
     async def handle(text: str): ...
 
     with pytest.raises(ImproperlyConfigured, match="without async"):
         subscriber("notes", group="other")(handle)
-    with pytest.raises(ImproperlyConfigured, match="batch="):
-        subscriber("notes", group="other", once=True, batch=5)(lambda records: None)
+    with pytest.raises(ImproperlyConfigured, match="at_most_once"):
+        subscriber("notes", group="other", once=True, batch=5, semantics="at_most_once")(lambda records: None)
 
 
 def test_the_worker_refuses_a_backend_with_another_client():

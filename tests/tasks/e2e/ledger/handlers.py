@@ -16,6 +16,7 @@ TWICE = {"retry": holdfast.Retry(attempts=2), "dead_letter": "dead", "ordering":
 attempts = []
 #: Holds what a test wants the next call of ``job`` to do with its context.
 steps = []
+batches = []
 
 
 @contextmanager
@@ -41,6 +42,26 @@ def job(text: str, context: holdfast.Context):
     Entry.objects.create(text="first call" if steps else "last call")
     if steps:
         steps.pop()(context)
+
+
+@subscriber("lines", group="sum", once=True, batch=4, max_wait=1, **TWICE | {"ordering": "partition"})
+def add_up(texts: list[str], records: list[holdfast.Record]):
+    batches.append(texts)
+    for text, record in zip(texts, records, strict=True):
+        Entry.objects.create(text=f"{text} in attempt {record.attempt}")
+        if text == "reject":
+            record.reject()
+        elif len(batches) > 1 or text in ("a", "b"):
+            record.ack()
+        elif text == "raise":
+            raise ConnectionError
+        elif text == "hide an error":
+            with suppress(DatabaseError):
+                Entry.objects.create(text=None)
+        elif text == "release":
+            record.release()
+        else:
+            getattr(record, text)(1)
 
 
 @holdfast.subscriber("notes", group="note", **TWICE)

@@ -1,0 +1,58 @@
+"""Lets ``once=`` treat the records of a batch as one unit, which commits or comes again as a whole."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import compress
+from typing import Any
+
+from holdfast.client.handlers.job import Call
+from holdfast.client.handlers.own_outcomes import comes_again
+from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
+from holdfast.client.model.types import Record
+
+
+class AtomicBatch:
+    """Ties a batch's arguments and outcomes to a transaction. It has no effect before ``begin``.
+
+    Args:
+        payloads, records: the very lists that the handler will get.
+    """
+
+    def __init__(self, call: Call, payloads: list[Any], records: list[Record]) -> None:
+        self._call, self._payloads, self.records = call, payloads, records
+        self._sources: list[Any] = [job.record[SUBSCRIPTION_FIELD] for job in call.batch]
+        self._deferred: list[Callable[[], object]] = []
+
+    @property
+    def has_several(self) -> bool:
+        """Tell whether the call has more than one record, so that a failure halves it."""
+        return len(self._call.batch) > 1
+
+    @property
+    def may_commit(self) -> bool:
+        """Tell whether no record comes again, and the deferred outcomes can still take effect."""
+        if self._deferred and (self._call.given_up or self._call.lost):
+            return False  # A rejected record would get a mark, but never become a dead letter.
+        return not any(comes_again(job.record) for job in self._call.batch)
+
+    def begin(self) -> None:
+        """Defer the handler's acks and rejections. Without ``committed``, they never take effect."""
+        self._call.is_uncommitted = self.has_several
+        self._defer_to(self._deferred)
+
+    def keep(self, are_new: Sequence[bool]) -> None:
+        """Remove the records that were handled before from the handler's arguments."""
+        self._payloads[:] = compress(self._payloads, are_new)
+        self.records[:] = compress(self.records, are_new)
+
+    def committed(self) -> None:
+        """Report the deferred outcomes, and let the end of the call acknowledge the other records."""
+        self._call.is_uncommitted = False
+        self._defer_to(None)
+        for report in self._deferred:
+            report()
+
+    def _defer_to(self, deferred: list[Callable[[], object]] | None) -> None:
+        for source in self._sources:
+            source.deferred = deferred
