@@ -55,7 +55,9 @@ def bus_of(block, **names):
     return bus
 
 
-@pytest.mark.parametrize(("block", "inbox"), [("plain", "billing"), ("switch", "ledger")])
+@pytest.mark.parametrize(
+    ("block", "inbox"), [("plain", "billing"), ("switch", "ledger"), ("batch", "billing")]
+)
 async def test_a_handler_bills_once(sessions, block, inbox):
     bus = bus_of(block, sessions=sessions, database=Database(sessions, Base.metadata))
     async with TestBus(bus, patience=60) as test:
