@@ -116,7 +116,7 @@ class Scrub:
                 cost += max(_ROW_BYTES, len(value))
                 if table is Table.JOURNAL:
                     self._check_entry(key, value, base)
-                elif table is Table.REFS and reader.get_slice(Table.JOURNAL, key, 0, 0) is None:
+                elif table is Table.REFS and not journal.exists(reader, key):
                     self._found(journal.missing(journal.index_of(key)))
                 if cost >= budget:
                     return cost

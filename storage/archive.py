@@ -15,8 +15,9 @@ from msgspec.structs import astuple, replace
 
 from holdfast.errors import UnavailableError
 from holdfast.storage.batch_rows import ChunkRow
+from holdfast.storage.cold import ColdRead
 from holdfast.storage.damage import inconsistent
-from holdfast.storage.port import ChunkSource, Reader, Table, Writer
+from holdfast.storage.port import ChunkSource, ColdGuard, Reader, Table, Writer
 from holdfast.v1 import log_pb2
 
 # A chunk's key ends with its next offset, so a scan from any offset begins with the chunk that holds it.
@@ -85,17 +86,26 @@ class Totals(NamedTuple):
     stored: int = 0
 
 
-class NotLoadedError(UnavailableError):
-    """Says that a read needs a chunk which is not in memory. Load the chunk, and read again."""
+#: A read may lack a chunk of the archive, or rows on this broker's disk.
+Missing = ChunkRow | ColdRead
 
-    def __init__(self, chunk: ChunkRow) -> None:
-        super().__init__(f"{chunk} are in the archive, and have not been fetched yet")
-        self.chunk = chunk
+
+class NotLoadedError(UnavailableError):
+    """Says that a read needs something which is not in memory. Have it loaded, and read again."""
+
+    def __init__(self, missing: Missing) -> None:
+        super().__init__(
+            "the records have not been read from the disk yet; retry"
+            if isinstance(missing, ColdRead)
+            else f"{missing} are in the archive, and have not been fetched yet"
+        )
+        self.chunk = missing
 
 
 class _WithChunks:
-    def __init__(self, r: Reader, source: ChunkSource | None) -> None:
-        self.chunks = source
+    def __init__(self, r: Reader, source: ChunkSource | None, on_cold: ColdGuard | None) -> None:
+        self.chunks, self.on_cold = source, on_cold
+        self.is_cached, self.cached_rows, self.load = r.is_cached, r.cached_rows, r.load
         self.get, self.get_slice, self.floor = r.get, r.get_slice, r.floor
         self.scan, self.scan_keys, self.count, self.last_key = r.scan, r.scan_keys, r.count, r.last_key
         self.get_slices, self.scan_packed = r.get_slices, r.scan_packed
@@ -103,11 +113,20 @@ class _WithChunks:
 
 def with_chunks(r: Reader, source: ChunkSource | None) -> Reader:
     """Return a view of the same snapshot that takes archived rows from ``source``."""
-    return r if r.chunks is source else cast(Reader, _WithChunks(r, source))
+    return r if r.chunks is source else cast(Reader, _WithChunks(r, source, r.on_cold))
 
 
 def outline(r: Reader) -> Reader:
-    """Return a view of the same snapshot that shows each chunk as one batch, and so never needs a fetch."""
+    """Return a view of the same snapshot that shows each chunk as one batch, and so never needs a fetch.
+
+    It waits for cold rows instead of raising ``NotLoadedError``. So on an event loop, use it only for a few
+    lookups, and otherwise use ``without_fetches``.
+    """
+    return r if r.chunks is None and r.on_cold is None else cast(Reader, _WithChunks(r, None, None))
+
+
+def without_fetches(r: Reader) -> Reader:
+    """Return a view like ``outline`` for a caller that repeats its step after cold rows have been loaded."""
     return with_chunks(r, None)
 
 

@@ -14,6 +14,7 @@ import msgspec
 
 from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
+from holdfast.v1 import log_pb2
 
 _APPLIED = b"configuration"
 _NOTES = b"raft.configurations"
@@ -33,6 +34,12 @@ def read_applied(r: Reader) -> StoredConfiguration | None:
     """Return the last applied configuration, or None at feature level 1."""
     value = r.get(Table.CLUSTER, _APPLIED)
     return None if value is None else StoredConfiguration(_U64.unpack_from(value)[0], value[_U64.size :])
+
+
+def read_level(r: Reader) -> int:
+    """Return the feature level of the last applied configuration."""
+    applied = read_applied(r)
+    return 1 if applied is None else log_pb2.Configuration.FromString(applied.content).level
 
 
 def write_applied(w: Writer, configuration: StoredConfiguration) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from holdfast.storage.port import Reader, Table, Writer
@@ -52,7 +52,7 @@ class Totals(NamedTuple):
 
 def find(r: Reader, topic_id: int, name: str) -> Locator | None:
     """Return the place of the record that waits under a name, or None."""
-    value = r.get(Table.DELAYED_NAMES, _name_key(topic_id, name))
+    value = r.get(Table.DELAYED_NAMES, name_key(topic_id, name))
     return None if value is None else Locator(*_LOCATOR.unpack(value))
 
 
@@ -107,14 +107,14 @@ class Edit:
         value = b"".join((_NAME_LENGTH.pack(len(encoded)), encoded, record))
         self._w.put(Table.DELAYED, _KEY.pack(topic_id, due_us, self._number), value)
         place = _LOCATOR.pack(due_us, self._number, len(record))
-        self._w.put(Table.DELAYED_NAMES, _name_key(topic_id, name), place)
+        self._w.put(Table.DELAYED_NAMES, name_key(topic_id, name), place)
         self._records[topic_id] += 1
         self._sizes[topic_id] += len(record)
 
     def remove(self, topic_id: int, name: str, place: Locator) -> None:
         """Delete a record at the place that ``find`` returned."""
         self._w.delete(Table.DELAYED, _KEY.pack(topic_id, place.due_us, place.number))
-        self._w.delete(Table.DELAYED_NAMES, _name_key(topic_id, name))
+        self._w.delete(Table.DELAYED_NAMES, name_key(topic_id, name))
         self._records[topic_id] -= 1
         self._sizes[topic_id] -= place.size
 
@@ -148,5 +148,11 @@ def _summary_key(topic_id: int) -> bytes:
     return _SUMMARY_PREFIX + _TOPIC.pack(topic_id)
 
 
-def _name_key(topic_id: int, name: str) -> bytes:
+def record_keys(r: Reader, names: Iterable[tuple[int, str]]) -> list[bytes]:
+    """Return the keys in ``Table.DELAYED`` of the records that wait under these topic ids and names."""
+    return [_KEY.pack(topic_id, *at[:2]) for topic_id, name in names if (at := find(r, topic_id, name))]
+
+
+def name_key(topic_id: int, name: str) -> bytes:
+    """Return the key of a name in ``Table.DELAYED_NAMES``."""
     return _TOPIC.pack(topic_id) + name.encode()

@@ -20,8 +20,13 @@ import lmdb
 
 from holdfast.common.ownership import inherit_owner
 from holdfast.errors import ClosedError, StorageError
+from holdfast.storage import pieces
 from holdfast.storage.damage import START_OVER
+from holdfast.storage.hints.faults import FaultWatch
+from holdfast.storage.hints.page_cache import PageCache
+from holdfast.storage.hints.support import open_page_cache
 from holdfast.storage.port import Table
+from holdfast.storage.waits import Waits
 from holdfast.storage.write_ahead import EPOCH
 
 #: This many reader slots are enough for all concurrent reads and exports of a broker.
@@ -50,6 +55,8 @@ for name in sys.argv[2:]:
             pass
 """
 
+_NAMES = (*(table.value for table in Table), pieces.TABLE.decode())
+
 Database = Any  # This is py-lmdb's handle of a named table, whose class is private.
 
 
@@ -62,9 +69,13 @@ class Environment:
         StorageError: the environment cannot be opened.
     """
 
-    def __init__(self, path: Path, map_size: int) -> None:
+    def __init__(self, path: Path, map_size: int, waits: Waits) -> None:
         self.path = path
         self.map_size = map_size
+        self.waits = waits
+        self.faults = FaultWatch()
+        #: This is None where hints cannot work.
+        self.page_cache: PageCache | None = None
         self._lock = threading.Lock()
         self._users = 0
         self._closing: Callable[[], None] | None = None
@@ -75,11 +86,14 @@ class Environment:
             # closing any descriptor of a file would release LMDB's locks on that file.
             for name in ("data.mdb", "lock.mdb"):
                 inherit_owner(path / name, within=path.parent, create=True)
+            self.page_cache = open_page_cache(path / "data.mdb", waits)
             self.env: lmdb.Environment = lmdb.open(
                 str(path),
                 map_size=map_size,
                 subdir=True,
-                max_dbs=len(Table),
+                max_dbs=len(_NAMES),
+                # The kernel would read up to megabytes around each page. Hints read what is needed instead.
+                readahead=self.page_cache is None,
                 max_readers=_MAX_READERS,
                 # Reuse read transactions, so that beginning a read costs only a microsecond.
                 max_spare_txns=16,
@@ -90,8 +104,13 @@ class Environment:
             self.dbs: dict[Table, Database] = {
                 table: self.env.open_db(table.value.encode()) for table in Table
             }
+            self.pieces: Database = self.env.open_db(pieces.TABLE)
             self.page_size: int = self.env.stat()["psize"]
-        except (lmdb.Error, OSError) as error:
+        except (lmdb.Error, OSError, StorageError) as error:
+            if self.page_cache is not None:
+                self.page_cache.close()
+            if isinstance(error, StorageError):
+                raise
             # The lmdb package reports EACCES as ReadonlyError.
             denied = isinstance(error, lmdb.ReadonlyError | PermissionError)
             cure = "; give the data directory to the broker's user with `chown -R`" if denied else ""
@@ -105,7 +124,7 @@ class Environment:
             return
         # A short file may still be intact, because LMDB never writes pages that one transaction both
         # allocates and frees. So read every page in a child process, and see whether the child crashes.
-        command = [sys.executable, "-c", _READ_ALL, str(self.path), *(table.value for table in Table)]
+        command = [sys.executable, "-c", _READ_ALL, str(self.path), *_NAMES]
         status = subprocess.run(command, capture_output=True, check=False).returncode
         # Other signals come from outside, as when a service is stopped, and say nothing about the file.
         if -status in (signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT):
@@ -116,7 +135,7 @@ class Environment:
         """Refuse a table whose name is damaged, because LMDB would create an empty one in its place."""
         with self.env.begin() as txn:
             found = set(txn.cursor().iternext(values=False)) - {EPOCH}
-        known = {table.value.encode() for table in Table}
+        known = {name.encode() for name in _NAMES}
         # An older release has only fewer tables, and a newer release only more. So a store with both unknown
         # and missing tables is damaged.
         if found - known and known - found:
@@ -160,5 +179,7 @@ class Environment:
             self._closed = True
             after_close = self._closing
         self.env.close()
+        if self.page_cache is not None:
+            self.page_cache.close()
         if after_close is not None:
             after_close()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from itertools import islice
 
 import msgspec
 
@@ -83,6 +84,18 @@ def expire(w: Writer, now_us: int, limit: int) -> list[int]:
         w.delete(Table.MARK_AGES, _AGE.pack(expires_us, topic_id, digest))
         w.delete(Table.MARKS, _KEY.pack(topic_id, digest))
     return [topic_id for _, topic_id, _ in doomed]
+
+
+def keys_of(topic_id: int, digests: bytes) -> list[bytes]:
+    """Return the keys in ``Table.MARKS`` for digests that follow one another."""
+    return [
+        _KEY.pack(topic_id, digests[at : at + DIGEST_BYTES]) for at in range(0, len(digests), DIGEST_BYTES)
+    ]
+
+
+def expired_keys(r: Reader, now_us: int, limit: int) -> list[bytes]:
+    """Return the keys in ``Table.MARKS`` of the entries that ``expire`` would delete."""
+    return [_KEY.pack(topic_id, digest) for _, topic_id, digest in islice(expired(r, now_us), limit)]
 
 
 def keys_from(r: Reader, topic_id: int, digest: bytes) -> Iterator[bytes]:

@@ -52,10 +52,10 @@ class IndexColumns:
         return self if count >= len(self) else IndexColumns(self._packed[:count])
 
     def read_intact(self, r: Reader) -> list[bytes]:
-        """Return the verified bytes of the batches, and stop silently before the first damaged one."""
+        """Return the verified bytes of the batches, and stop silently before a damaged or cold one."""
         batches = r.get_slices(Table.JOURNAL, self._entry_keys, self._positions, self.lengths)
         # A row keeps the lower half of its batch's hash, as in ``partitions.check_of``.
         digests = b"".join(map(xxhash.xxh3_128_digest, batches))
-        if repeated("8x8s", len(batches)).unpack(digests) == self._checks:
+        if repeated("8x8s", len(batches)).unpack(digests) == self._checks[: len(batches)]:
             return batches
         return partitions.read_intact(r, list(self))

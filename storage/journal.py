@@ -6,6 +6,9 @@ has two owners. The log needs rows above its *base*; the state needs rows that
 ``REFS`` counts. Moving the base up drops the rows nobody refers to; the others
 stay until retention drops their last batch.
 
+Deleting a row that is not in memory waits for the disk. Such a row is only listed as *dropped*, and the
+engine deletes it after a thread has loaded it. The list is local, and nothing replicated depends on it.
+
 The base stands for everything up to it: ``base_index`` and ``base_term`` are
 those of the last entry that was trimmed. A fresh store has base index 1,
 term 0: the entry every node of a new cluster starts from, which is not stored.
@@ -19,13 +22,15 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
+from itertools import islice
 
 import google_crc32c
 import msgspec
 
 from holdfast.errors import StorageError
+from holdfast.storage.cold import ColdRead, Need
 from holdfast.storage.damage import START_OVER, DamagedRowError, damaged_table
-from holdfast.storage.port import Reader, Table, Writer
+from holdfast.storage.port import FOR_DELETION, WHOLE, Reader, Table, Writer
 
 
 class EntryKind(IntEnum):
@@ -57,6 +62,10 @@ _APPLIED = b"raft.applied"
 _BASE_KEY = b"raft.base"
 _RUNS = b"raft.runs"  # The first index and the term of each run of equal terms in the live log.
 _SWEPT = b"raft.swept"  # Unreferenced rows have been deleted up to this index.
+# While rows are listed as dropped, ``_SWEPT`` stays below all of them, and this key holds the sweep's real
+# position. Release 1.0 knows no list, so after a rollback its sweep deletes those rows.
+_LISTED = b"raft.listed"
+_DROPPED, _AFTER_DROPPED = b"raft.dropped.", b"raft.dropped/"  # The key of a dropped row follows the first.
 _VACUUMED = b"raft.vacuumed"  # The files hold no bytes of records removed up to this index.
 # The value is an applied index, and the time of the newest command up to that index.
 _STAMP_KEY = b"raft.stamp"
@@ -64,7 +73,7 @@ _BACKUP = b"raft.backup"  # The value is the last index of the latest backup, an
 DAMAGE_KEY = b"raft.damage"  # The error for damage that no replica can repair.
 #: The keys in META that describe the log. They become invalid when the log is replaced.
 META_KEYS = frozenset(
-    (_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _VACUUMED, _STAMP_KEY, _BACKUP, DAMAGE_KEY)
+    (_VOTE, _COMMIT, _APPLIED, _BASE_KEY, _RUNS, _SWEPT, _LISTED, _VACUUMED, _STAMP_KEY, _BACKUP, DAMAGE_KEY)
 )
 
 #: A fresh store's log ends at this index. The first stored entry gets the next one.
@@ -126,8 +135,27 @@ def read(r: Reader, index: int) -> JournalRow | None:
     Raises:
         DamagedRowError: the row is damaged.
     """
-    value = r.get(Table.JOURNAL, _U64.pack(index))
+    value = read_slice(r, index, 0, WHOLE)
     return None if value is None else parse_value(index, value)
+
+
+def read_slice(r: Reader, index: int, start: int, length: int) -> bytes | None:
+    """Return a part of an entry's stored value, unchecked, or None if there is no such row.
+
+    Raises:
+        NotLoadedError: the entry is cold, and the reader must not wait; see ``cold.py``.
+    """
+    place = _U64.pack(index), start, length
+    if not r.is_cached(Table.JOURNAL, *place):
+        if r.on_cold:
+            r.on_cold(ColdRead(Need.ENTRY, log_index=index))
+        r.load(Table.JOURNAL, (place,))
+    return r.get_slice(Table.JOURNAL, *place)
+
+
+def exists(r: Reader, key: bytes) -> bool:
+    """Tell whether a row exists, without reading its value."""
+    return next(r.scan_keys(Table.JOURNAL, key), None) == key
 
 
 def expect(r: Reader, index: int) -> JournalRow:
@@ -159,7 +187,7 @@ def verified_value(r: Reader, key: bytes) -> bytes:
         DamagedRowError: the row is damaged, or missing.
     """
     (index,) = _U64.unpack(key)
-    value = r.get(Table.JOURNAL, key)
+    value = read_slice(r, index, 0, WHOLE)
     if value is None:
         raise missing(index)
     parse_value(index, value)
@@ -172,12 +200,12 @@ def referenced_rows(r: Reader) -> Iterator[tuple[bytes, bytes]]:
     Raises:
         DamagedRowError: such an entry is damaged, or missing.
     """
-    wanted = r.scan_keys(Table.REFS)
     crc, extend, stored_crc = google_crc32c.value, google_crc32c.extend, _CRC.unpack_from
     # In the trimmed part of the log, only referenced entries remain, so JOURNAL and REFS have the same keys.
     # Scanning both tables side by side saves a lookup for each entry.
-    for row, key in zip(r.scan(Table.JOURNAL), wanted, strict=False):
-        found, value = row
+    rows = r.scan(Table.JOURNAL)
+    for key in r.scan_keys(Table.REFS):
+        found, value = row = next(rows, (b"", b""))
         # This inlines the check of ``parse_value``, because a call costs more than reading a small entry.
         if (
             found != key
@@ -185,12 +213,10 @@ def referenced_rows(r: Reader) -> Iterator[tuple[bytes, bytes]]:
             or extend(crc(value[_COMMAND]), key + value[_TERM_AND_KIND]) != stored_crc(value)[0]
         ):
             yield key, verified_value(r, key)
-            break
-        yield row
-    # Look up the remaining entries one by one, because from here on a scan might copy many unreferenced
-    # entries.
-    for key in wanted:
-        yield key, verified_value(r, key)
+            # Begin a new scan, because the old one might copy many unreferenced entries.
+            rows = r.scan(Table.JOURNAL, key + b"\x00")
+        else:
+            yield row
 
 
 def read_values(r: Reader, first: int, last: int, max_bytes: int) -> list[tuple[int, bytes]]:
@@ -286,7 +312,7 @@ def _damaged(index: int, what: str) -> DamagedRowError:
 
 def read_term(r: Reader, index: int) -> int | None:
     """Return the term of the entry or the base at ``index``, or None if it is unknown."""
-    head = r.get_slice(Table.JOURNAL, _U64.pack(index), 0, ROW_HEADER)
+    head = read_slice(r, index, 0, ROW_HEADER)
     if head is not None:
         return _term_of(head, index)
     base_index, base_term = _read_base(r)
@@ -340,19 +366,13 @@ def trim_to(w: Writer, base_index: int, base_term: int, limit: int) -> int:
         w.put(Table.META, _BASE_KEY, _BASE.pack(base_index, base_term))
     else:
         base_index = old_base
-    swept = _read_u64(w, _SWEPT)
-    if swept >= base_index or limit <= 0:
-        return 0
-    visited: list[bytes] = []
-    for key in w.scan_keys(Table.JOURNAL, _U64.pack(swept + 1), _U64.pack(base_index + 1)):
-        visited.append(key)
-        if len(visited) == limit:
-            break
-    for key in visited:
-        if w.get(Table.REFS, key) is None:
-            w.delete(Table.JOURNAL, key)
-    reached = _U64.unpack(visited[-1])[0] if len(visited) == limit else base_index
-    w.put(Table.META, _SWEPT, _U64.pack(reached))
+    swept = _read_u64(w, _sweep_key(w))
+    visited = range(swept + 1, min(swept + limit, base_index) + 1)
+    for index in visited:
+        if w.get(Table.REFS, _U64.pack(index)) is None:
+            _drop(w, index)
+    if visited:
+        w.put(Table.META, _sweep_key(w), _U64.pack(visited[-1]))
     return len(visited)
 
 
@@ -475,7 +495,54 @@ def set_base(w: Writer, index: int, term: int) -> None:
 def drop_unreferenced(w: Writer, index: int) -> None:
     """Delete an entry that the state no longer refers to, if the log is trimmed past it."""
     if index <= _read_base(w)[0]:
-        w.delete(Table.JOURNAL, _U64.pack(index))
+        _drop(w, index)
+
+
+def has_dropped(r: Reader) -> bool:
+    """Tell whether ``delete_dropped`` has work."""
+    return r.get(Table.META, _LISTED) is not None
+
+
+def dropped(r: Reader, limit: int) -> list[bytes]:
+    """Return the keys of the first rows that wait for their deletion."""
+    listed = islice(r.scan_keys(Table.META, _DROPPED, _AFTER_DROPPED), limit)
+    return [key.removeprefix(_DROPPED) for key in listed]
+
+
+def delete_dropped(w: Writer, keys: Iterable[bytes]) -> None:
+    """Delete listed rows, and take them off the list."""
+    base = _U64.pack(_read_base(w)[0])
+    for key in keys:
+        # The list is no proof, because release 1.0 would carry it into a full copy of another broker.
+        if key <= base and w.get(Table.REFS, key) is None:
+            w.delete(Table.JOURNAL, key)
+        w.delete(Table.META, _DROPPED + key)
+    if not dropped(w, 1) and (position := w.get(Table.META, _LISTED)) is not None:
+        w.put(Table.META, _SWEPT, max(min(position, base), _U64.pack(_read_u64(w, _SWEPT))))
+        w.delete(Table.META, _LISTED)
+
+
+def meta_without_dropped(r: Reader) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the rows of ``META`` for a new environment, which will have no dropped entries."""
+    yield from r.scan(Table.META, b"", _DROPPED)
+    yield from (row for row in r.scan(Table.META, _AFTER_DROPPED) if row[0] != _LISTED)
+
+
+def _drop(w: Writer, index: int) -> None:
+    key = _U64.pack(index)
+    if w.is_cached(Table.JOURNAL, key, 0, FOR_DELETION):
+        w.delete(Table.JOURNAL, key)
+        return
+    swept = _read_u64(w, _SWEPT)
+    if not has_dropped(w):
+        w.put(Table.META, _LISTED, _U64.pack(swept))
+    if index <= swept:
+        w.put(Table.META, _SWEPT, _U64.pack(index - 1))
+    w.put(Table.META, _DROPPED + key, b"")
+
+
+def _sweep_key(r: Reader) -> bytes:
+    return _LISTED if has_dropped(r) else _SWEPT
 
 
 def _term_of(head: bytes, index: int) -> int:

@@ -28,7 +28,8 @@ from holdfast.storage.environment import Environment
 from holdfast.storage.lmdb_view import UNSEALED, View
 from holdfast.storage.lmdb_write import WriteSide
 from holdfast.storage.overlay import OverlaidView, Overlay
-from holdfast.storage.port import ChunkSource, Reader, Staged, Table, Usage, Writer
+from holdfast.storage.port import ChunkSource, ColdGuard, Reader, Staged, Table, Usage, Writer
+from holdfast.storage.waits import Waits
 from holdfast.storage.write_ahead import EPOCH
 
 logger = logging.getLogger(__name__)
@@ -80,10 +81,10 @@ class _Snapshot:
         except StorageError:
             environment.leave()
             raise
-        self.base = View(self._txn, environment.dbs, buffers=self._buffers)
+        self.base = View(self._txn, environment, buffers=self._buffers)
         version = overlay.version
         view: Reader = OverlaidView(self.base, overlay, version) if version else self.base
-        view.chunks = self._store.chunks
+        view.chunks, view.on_cold = self._store.chunks, self._store.on_cold
         return view
 
     def _begin(self, side: WriteSide) -> Overlay:
@@ -152,6 +153,7 @@ class LmdbStore:
     """
 
     chunks: ChunkSource | None = None
+    on_cold: ColdGuard | None = None
 
     def __init__(
         self,
@@ -165,7 +167,9 @@ class LmdbStore:
         self._quota = quota_bytes
         self._map_size = map_size
         self._housing = housing or Housing()
-        self._side = WriteSide(Environment(path, map_size))
+        #: A broker gives these totals their clocks.
+        self.waits = Waits()
+        self._side = WriteSide(Environment(path, map_size, self.waits))
         self._closed = False
         self._ahead = ahead_bytes
         self._reserved_to = 0
@@ -243,7 +247,7 @@ class LmdbStore:
     def stage(self) -> Staged:
         if self._closed:
             raise ClosedError("the store is closed")
-        environment = Environment(self._housing.fresh(), self._map_size)
+        environment = Environment(self._housing.fresh(), self._map_size, self.waits)
         return _StagedLmdb(self, WriteSide(environment, staged=True))
 
     def close(self) -> None:
@@ -342,7 +346,7 @@ class _StagedLmdb:
 
     def extend(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
         self.writer()
-        self._open().opened.load(table, rows)
+        self._open().opened.extend(table, rows)
 
     def commit(self) -> None:
         self._open().commit()

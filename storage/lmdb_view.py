@@ -11,9 +11,11 @@ from typing import Any, NoReturn
 import lmdb
 
 from holdfast.errors import ClosedError, StorageError
+from holdfast.storage import pieces
 from holdfast.storage.damage import START_OVER, damaged_row, damaged_table
-from holdfast.storage.environment import Database
-from holdfast.storage.port import MAX_KEY_BYTES, Reader, Table, repeated
+from holdfast.storage.environment import Environment
+from holdfast.storage.hints.read_ahead import ReadAhead
+from holdfast.storage.port import MAX_KEY_BYTES, WHOLE, Reader, Table, repeated
 from holdfast.storage.seal import SEAL_BYTES, SEED, seal, unsealed
 
 #: Only this table's rows lack a trailing checksum (seal). They are read in slices, and have their own CRC.
@@ -23,22 +25,24 @@ _CONTENT, _SEAL = slice(-SEAL_BYTES), slice(-SEAL_BYTES, None)
 #: Up to this size, one copy of a whole value is cheaper than a memoryview for each of its slices.
 _COPIED_WHOLE = 8 << 10
 _EMPTY = memoryview(b"")
+#: A read of many slices checks whether it has met cold data whenever it has touched about this many pages.
+_UNCHECKED_PAGES = 16
 
 
 def _over(*_: object) -> NoReturn:
     raise ClosedError("this read is over; begin another one")
 
 
-class View(Reader):
+class View(ReadAhead, Reader):
     """Implements ``Reader``. All results are copies, so none refers to LMDB's memory map."""
 
-    __slots__ = ("_buffers", "_cursor", "_dbs", "_get", "_stat")
+    __slots__ = ("_buffers", "_stat")
 
-    def __init__(self, txn: Any, dbs: dict[Table, Database], *, buffers: bool = True) -> None:
+    def __init__(self, txn: Any, environment: Environment, *, buffers: bool = True) -> None:
         # With `buffers`, `txn` returns memoryviews, so that reading a slice of a large value copies only that
         # slice. No memoryview leaves this class.
         self._buffers = buffers
-        self._dbs = dbs
+        self._environment, self._dbs, self._located = environment, environment.dbs, None
         self._get = txn.get
         self._cursor = txn.cursor
         self._stat = txn.stat
@@ -46,8 +50,11 @@ class View(Reader):
     def let_go(self) -> None:
         """Drop all references to the transaction, which has ended."""
         self._get = self._cursor = self._stat = _over
+        self._located = None
 
     def get(self, table: Table, key: bytes) -> bytes | None:
+        if table is UNSEALED:
+            return self.get_slice(table, key, 0, WHOLE)
         try:
             value = self._get(key, None, self._dbs[table])
         except lmdb.BadValsizeError:
@@ -57,8 +64,6 @@ class View(Reader):
         if value is None:
             return None
         stored: bytes = value.tobytes() if self._buffers else value
-        if table is UNSEALED:
-            return stored
         # This inlines ``unsealed`` for speed, because applying entries reads many rows.
         content = stored[:-SEAL_BYTES]
         if seal(key + content, SEED[table]) != stored[-SEAL_BYTES:]:
@@ -66,32 +71,43 @@ class View(Reader):
         return content
 
     def get_slice(self, table: Table, key: bytes, start: int, length: int) -> bytes | None:
-        if table is not UNSEALED or not self._buffers:
+        if table is not UNSEALED:
             whole = self.get(table, key)
             return None if whole is None else whole[start : start + length]
         try:
-            value = self._get(key, None, self._dbs[table])
+            return pieces.read(self._get, self._dbs[table], self._environment.pieces, key, start, length)
         except lmdb.BadValsizeError:
             return None  # The key is empty or too long, so no row can have it.
         except lmdb.Error as error:
             raise read_error(table, error) from error
-        return None if value is None else value[start : start + length].tobytes()
 
     def get_slices(
         self, table: Table, keys: Sequence[bytes], starts: Sequence[int], lengths: Sequence[int]
     ) -> list[bytes]:
         if table is not UNSEALED or not self._buffers:
             return super().get_slices(table, keys, starts, lengths)
-        get, db, slices = self._get, self._dbs[table], []
+        places = list(zip(keys, starts, lengths, strict=True))
+        if is_alert := self._is_alert():
+            del places[self._count_cached(table, places) :]
+        get, db, slices, piece_size = self._get, self._dbs[table], list[bytes](), pieces.SIZE
         value: Any
-        last_key, value, is_copy = None, b"", True
+        last_key, value, is_copy, pages = None, b"", True, 0
         try:
-            for key, start, length in zip(keys, starts, lengths, strict=True):
+            for key, start, length in places:
+                if pages >= _UNCHECKED_PAGES:
+                    if not is_alert and self._is_alert():
+                        break
+                    pages = 0
+                if (end := start + length) > piece_size:
+                    slices.append(self.get_slice(table, key, start, length) or b"")
+                    pages = _UNCHECKED_PAGES
+                    continue
                 if key != last_key:
                     last_key, value = key, get(key, _EMPTY, db)
                     if is_copy := len(value) <= _COPIED_WHOLE:
                         value = value.tobytes()
-                part = value[start : start + length]
+                    pages += 1 if is_copy else _UNCHECKED_PAGES
+                part = value[start:end]
                 slices.append(part if is_copy else part.tobytes())
         except lmdb.Error as error:
             raise read_error(table, error) from error
@@ -100,6 +116,8 @@ class View(Reader):
     def scan_packed(self, table: Table, start: bytes, stop: bytes, size: int, limit: int) -> list[bytes]:
         if table is UNSEALED:
             return super().scan_packed(table, start, stop, size, limit)
+        if not (limit := min(limit, self.cached_rows(table, start, limit))):
+            return []
         try:
             cursor = self._placed(table, start, stop, False)
             stored = [] if cursor is None else list(map(b"".join, islice(cursor.iternext(), limit)))
@@ -114,10 +132,15 @@ class View(Reader):
 
     def has(self, table: Table, key: bytes) -> bool:
         """Tell whether a row exists, without checking its seal."""
-        return self.raw(table, key) is not None
+        try:
+            return bool(self._cursor(self._dbs[table]).set_key(key))
+        except lmdb.Error as error:
+            raise read_error(table, error) from error
 
     def raw(self, table: Table, key: bytes) -> bytes | None:
         """Return a row's stored bytes, including the seal, without checking them."""
+        if table is UNSEALED:
+            return self.get(table, key)
         try:
             value = self._get(key, None, self._dbs[table])
         except lmdb.Error as error:
@@ -132,13 +155,13 @@ class View(Reader):
             if cursor is None:
                 return
             seed, buffers = None if table is UNSEALED else SEED[table], self._buffers
-            for view, value in cursor.iterprev() if reverse else cursor.iternext():
+            for view, value in cursor.iterprev() if reverse else self._forward(table, cursor, values=True):
                 key = view.tobytes() if buffers else view
                 if key < start if reverse else stop is not None and key >= stop:
                     return
                 stored = value.tobytes() if buffers else value
                 if seed is None:
-                    yield key, stored
+                    yield key, self.get(table, key) or stored if len(stored) == pieces.SIZE else stored
                     continue
                 # This inlines ``unsealed`` for speed, because a snapshot scans every row.
                 content = stored[_CONTENT]
@@ -157,7 +180,7 @@ class View(Reader):
             cursor = self._placed(table, start, stop, reverse)
             if cursor is None:
                 return
-            rows = cursor.iterprev(values=False) if reverse else cursor.iternext(values=False)
+            rows = cursor.iterprev(values=False) if reverse else self._forward(table, cursor, values=False)
             for view in rows:
                 key = view.tobytes() if self._buffers else view
                 if key < start if reverse else stop is not None and key >= stop:
@@ -176,7 +199,7 @@ class View(Reader):
             at, value = bytes(cursor.key()), bytes(cursor.value())
         except lmdb.Error as error:
             raise read_error(table, error) from error
-        return at, value if table is UNSEALED else unsealed(table, at, value)
+        return at, self.get(table, at) or value if table is UNSEALED else unsealed(table, at, value)
 
     def count(self, table: Table) -> int:
         try:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import errno
 import logging
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, NoReturn
 
 import lmdb
 
 from holdfast.errors import ClosedError, StorageError, StorageFullError
+from holdfast.storage import pieces
 from holdfast.storage.damage import START_OVER
 from holdfast.storage.environment import DAMAGE, Environment
 from holdfast.storage.lmdb_view import UNSEALED, View, read_error
@@ -66,30 +67,43 @@ def _has_no_room(folder: Path) -> bool:
 
 
 class LmdbWriter(View, Writer):
-    __slots__ = ("_delete", "_note", "_put", "changed", "changes", "failed", "freed", "txn")
+    __slots__ = ("_delete", "_note", "_pages_before", "_put", "_waits", "changed", "changes", "failed", "txn")
 
     def __init__(self, environment: Environment) -> None:
         try:
             self.txn: Any = environment.env.begin(write=True, buffers=True)
         except lmdb.Error as error:
             raise StorageError(f"cannot begin a write transaction: {error}") from error
-        super().__init__(self.txn, environment.dbs)
+        super().__init__(self.txn, environment)
+        self._waits = environment.waits
         self._put = self.txn.put
         self._delete = self.txn.delete
         self.changed = False
-        #: The bytes of the log entries that the transaction has deleted.
-        self.freed = 0
+        #: The pages of the log before the transaction's first deletion of an entry, or else 0.
+        self._pages_before = 0
         #: The changes since the last record of the write-ahead log.
         self.changes = Changes()
         self._note = self.changes.note
         self.failed: str | None = None
+
+    @property
+    def freed(self) -> int:
+        """Return the bytes by which the log has shrunk. Asking an entry for its size would read all of it."""
+        return self._pages_before and (self._pages_before - self._log_pages()) * self._environment.page_size
+
+    def _log_pages(self) -> int:
+        return _pages_of(map(self._stat, (self._dbs[UNSEALED], self._environment.pieces)))
 
     def replay(self, changes: Iterable[Change]) -> None:
         """Reapply changes that were read from the write-ahead log."""
         self.changed = True
         for kind, table, key, value in changes:
             try:
-                if kind is PUT:
+                if table is UNSEALED:
+                    self._delete_pieces(key)
+                if kind is PUT and table is UNSEALED:
+                    self._put_entry(key, value, append=False)
+                elif kind is PUT:
                     self._put(key, value, True, True, False, self._dbs[table])
                 else:
                     self._delete(key, b"", self._dbs[table])
@@ -98,20 +112,25 @@ class LmdbWriter(View, Writer):
 
     def put(self, table: Table, key: bytes, value: bytes) -> None:
         self.changed = True
-        if table is not UNSEALED:
-            value += seal(key + value, SEED[table])
         try:
-            self._put(key, value, True, True, False, self._dbs[table])
+            if table is UNSEALED:
+                self._delete_pieces(key)
+                self._put_entry(key, value, append=False)
+            else:
+                value += seal(key + value, SEED[table])
+                self._put(key, value, True, True, False, self._dbs[table])
         except lmdb.Error as error:
             self._fail(table, key, error)
         self._note(PUT, table, key, value)
 
     def append(self, table: Table, key: bytes, value: bytes) -> None:
         self.changed = True
-        if table is not UNSEALED:
-            value += seal(key + value, SEED[table])
         try:
-            placed = self._put(key, value, True, True, True, self._dbs[table])
+            if table is UNSEALED:
+                placed = self._put_entry(key, value, append=True)
+            else:
+                value += seal(key + value, SEED[table])
+                placed = self._put(key, value, True, True, True, self._dbs[table])
         except lmdb.Error as error:
             self._fail(table, key, error)
         if not placed:  # LMDB does not raise for a key that is out of order.
@@ -119,14 +138,17 @@ class LmdbWriter(View, Writer):
             raise StorageError(f"append out of order to table {table.value}: key {key.hex()}")
         self._note(PUT, table, key, value)
 
-    def load(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
+    def extend(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
         """Append many rows to a staged environment, which has no write-ahead log to note them in."""
         self.changed = True
         if table is not UNSEALED:
             seed = SEED[table]
             rows = [(key, value + seal(key + value, seed)) for key, value in rows]
         try:
-            _, placed = self._cursor(self._dbs[table]).putmulti(rows, append=True)
+            if table is UNSEALED and any(len(value) >= pieces.SIZE for _, value in rows):
+                placed = sum(self._put_entry(key, value, append=True) for key, value in rows)
+            else:
+                _, placed = self._cursor(self._dbs[table]).putmulti(rows, append=True)
         except lmdb.Error as error:
             invalid = (key for key, _ in rows if not 0 < len(key) <= MAX_KEY_BYTES)
             self._fail(table, next(invalid, rows[0][0]), error)
@@ -136,8 +158,9 @@ class LmdbWriter(View, Writer):
 
     def delete(self, table: Table, key: bytes) -> bool:
         try:
-            if table is Table.JOURNAL:
-                self.freed += len(self._get(key, b"", self._dbs[table]))
+            if table is UNSEALED:
+                self._pages_before = self._pages_before or self._log_pages()
+                self._delete_pieces(key)
             gone: bool = self._delete(key, b"", self._dbs[table])
         except lmdb.Error as error:
             self._fail(table, key, error)
@@ -145,6 +168,25 @@ class LmdbWriter(View, Writer):
             self.changed = True
             self._note(Kind.DELETE, table, key, b"")
         return gone
+
+    def _put_entry(self, key: bytes, value: bytes, *, append: bool) -> bool:
+        """Store a log entry, in pieces if it is large. Return False if an appended key is out of order."""
+        db = self._dbs[UNSEALED]
+        if len(value) < pieces.SIZE:
+            return bool(self._put(key, value, True, True, append, db))
+        began, in_pieces = self._waits.processor_clock(), pieces.are_allowed(self)
+        placed = self._put(
+            key, memoryview(value)[: pieces.SIZE] if in_pieces else value, True, True, append, db
+        )
+        if placed and in_pieces:
+            self._cursor(self._environment.pieces).putmulti(pieces.after_first(key, value))
+        self._waits.add_large_write(began)
+        return bool(placed)
+
+    def _delete_pieces(self, key: bytes) -> None:
+        number = 1
+        while self._delete(pieces.key_of(key, number), b"", self._environment.pieces):
+            number += 1
 
     def _fail(self, table: Table, key: bytes, error: lmdb.Error) -> NoReturn:
         self.failed = str(error)
@@ -182,12 +224,14 @@ class LmdbWriter(View, Writer):
 def _used_pages(environment: Environment) -> int:
     try:
         with environment.env.begin() as txn:
-            stats = [txn.stat(db) for db in environment.dbs.values()]
+            stats = [txn.stat(db) for db in (*environment.dbs.values(), environment.pieces)]
     except lmdb.Error as error:
         raise StorageError(f"cannot count the pages in use: {error}; {START_OVER}") from error
-    return _FIXED_PAGES + sum(
-        stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats
-    )
+    return _FIXED_PAGES + _pages_of(stats)
+
+
+def _pages_of(stats: Iterable[Mapping[str, Any]]) -> int:
+    return sum(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats)
 
 
 class WriteSide:
@@ -355,7 +399,7 @@ class WriteSide:
         if writer is None or not writer.changed:
             return
         changes = writer.changes
-        if changes.shown_size > AHEAD_FILE or writer.freed >= _COMMIT_FREED or writer.failed is not None:
+        if changes.shown_size > AHEAD_FILE or writer.failed is not None or writer.freed >= _COMMIT_FREED:
             # Commit to free deleted pages, and to keep the overlay no larger than the write-ahead log plus
             # one transaction.
             self.commit()

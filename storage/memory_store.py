@@ -15,7 +15,7 @@ from types import TracebackType
 
 from holdfast.errors import ClosedError, StorageError, StorageFullError
 from holdfast.storage.damage import damaged_row
-from holdfast.storage.port import MAX_KEY_BYTES, ChunkSource, Reader, Table, Usage, Writer
+from holdfast.storage.port import MAX_KEY_BYTES, ChunkSource, ColdGuard, Reader, Table, Usage, Writer
 
 _UNBOUNDED = 1 << 62
 
@@ -135,8 +135,8 @@ class _Snapshot:
 
     def __enter__(self) -> Reader:
         self._tables = self._store._pin()
-        view = _View(self._tables)
-        view.chunks = self._store.chunks
+        view = self._store._view(self._tables)
+        view.chunks, view.on_cold = self._store.chunks, self._store.on_cold
         return view
 
     def __exit__(
@@ -178,6 +178,7 @@ class MemoryStore:
     """
 
     chunks: ChunkSource | None = None
+    on_cold: ColdGuard | None = None
 
     def __init__(
         self,
@@ -313,6 +314,9 @@ class MemoryStore:
             return True
 
     # -- for the views ---------------------------------------------------------
+
+    def _view(self, tables: _Tables) -> Reader:
+        return _View(tables)
 
     def _pin(self) -> _Tables:
         with self._lock:

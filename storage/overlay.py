@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from holdfast.storage.lmdb_view import UNSEALED, View
-from holdfast.storage.port import Reader, Table
+from holdfast.storage.port import WHOLE, Place, Reader, Table
 from holdfast.storage.seal import SEAL_BYTES
 from holdfast.storage.write_ahead import PUT, Change, pack_epoch
 
@@ -72,6 +72,10 @@ class Overlay:
             if since <= version:
                 return stored if stored is None or table is UNSEALED else stored[:-SEAL_BYTES]
         return MISSING
+
+    def has(self, table: Table, key: bytes) -> bool:
+        """Tell whether any version has changed a row."""
+        return key in self._rows[table]
 
     def has_any(self, table: Table, keys: Iterable[bytes]) -> bool:
         """Tell whether any version has changed one of these rows."""
@@ -189,3 +193,12 @@ class OverlaidView(Reader):
 
     def last_key(self, table: Table) -> bytes | None:
         return next(self.scan_keys(table, reverse=True), None)
+
+    def is_cached(self, table: Table, key: bytes, start: int = 0, length: int = WHOLE) -> bool:
+        return self._overlay.has(table, key) or self._base.is_cached(table, key, start, length)
+
+    def cached_rows(self, table: Table, start: bytes, rows: int) -> int:
+        return self._base.cached_rows(table, start, rows)
+
+    def load(self, table: Table, places: Iterable[Place]) -> int:
+        return self._base.load(table, places)

@@ -6,8 +6,8 @@ counts, per journal row, the batches still in use, so that a row is deleted with
 last of them. Offsets start at 0 and never change their meaning. The index covers
 every offset, also those whose records were removed (``rewrites.py``).
 
-The rows of archived batches come from ``Reader.chunks``, so every function that looks up rows may raise
-``archive.NotLoadedError``, also in the middle of a scan.
+The rows of archived batches come from ``Reader.chunks``, and other rows may be cold (``cold.py``). So every
+function that reads rows or batches may raise ``archive.NotLoadedError``, also in the middle of a scan.
 """
 
 from __future__ import annotations
@@ -29,8 +29,9 @@ from holdfast.errors import StorageError
 from holdfast.storage import archive, bits, compactions, journal, references
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow, _Bytes
+from holdfast.storage.cold import ColdRead, Need
 from holdfast.storage.damage import DamagedRowError, damaged_row, inconsistent
-from holdfast.storage.port import Reader, Table, Writer
+from holdfast.storage.port import Place, Reader, Table, Writer
 from holdfast.v1 import records_pb2
 
 _PARTITION = struct.Struct(">II")  # topic, partition
@@ -54,8 +55,8 @@ _BASE_OFFSET = attrgetter("base_offset")
 _U32 = struct.Struct(">I")
 _LINK = struct.Struct(">16s16sQIq")  # previous digest, batch hash, base offset, count, append time
 
-#: A read of many batches fetches this many extra bytes of a log entry. That costs less than a second read.
-_READ_AHEAD = 4_096
+#: A scan checks that this many index rows are cached, before it reads them.
+_CHECKED_ROWS = 64
 #: The times of a partition before its first batch. The value is earlier than any record's time.
 NO_TIME = -(1 << 63)
 
@@ -181,7 +182,10 @@ def index_at(r: Reader, topic_id: int, partition: int, offset: int) -> IndexRow 
     """Return the index row of the batch that holds ``offset``, or None."""
     if offset < 0:
         return None
-    found = r.floor(Table.INDEX, _KEY.pack(topic_id, partition, offset))
+    key = _KEY.pack(topic_id, partition, offset)
+    if r.on_cold and not r.is_cached(_INDEX, key):
+        r.on_cold(ColdRead(Need.INDEX_ROW, topic_id, partition, offset, offset + 1))
+    found = r.floor(_INDEX, key)
     if found is not None:
         row_topic, row_partition, base = _KEY.unpack(found[0])
         if row_topic == topic_id and row_partition == partition:
@@ -286,6 +290,7 @@ def index_scan(r: Reader, topic_id: int, partition: int, from_offset: int) -> It
 
 def rows_from(r: Reader, topic_id: int, partition: int, base_offset: int) -> Iterator[IndexRow]:
     """Yield the index rows of the batches that begin at an offset or later, in order."""
+    cached = _count_cached(r, topic_id, partition, base_offset)
     if r.get(_INDEX, _KEY.pack(topic_id, partition, base_offset)) is None:
         for chunk in archive.chunks_from(r, topic_id, partition, base_offset):
             rows = _rows_of(r, chunk)
@@ -294,9 +299,20 @@ def rows_from(r: Reader, topic_id: int, partition: int, base_offset: int) -> Ite
     for key, value in r.scan(_INDEX, *_range(topic_id, partition, base_offset)):
         if len(value) == usual_size:
             # This skips ``_decode`` for speed, because a reader may need a row for every record.
-            yield IndexRow(*_IN_ROW_ORDER(unpack(key + value)))
+            row = IndexRow(*_IN_ROW_ORDER(unpack(key + value)))
         else:
-            yield _decode(topic_id, partition, _KEY.unpack(key)[2], value)
+            row = _decode(topic_id, partition, _KEY.unpack(key)[2], value)
+        yield row
+        cached = cached - 1 or _count_cached(r, topic_id, partition, row.next_offset)
+
+
+def _count_cached(r: Reader, topic_id: int, partition: int, offset: int) -> int:
+    """Return how many index rows a scan may read from an offset on, before it must ask again."""
+    if r.on_cold:
+        if cached := r.cached_rows(_INDEX, _KEY.pack(topic_id, partition, offset), _CHECKED_ROWS):
+            return cached
+        r.on_cold(ColdRead(Need.INDEX_SCAN, topic_id, partition, offset, offset + 1))
+    return _CHECKED_ROWS
 
 
 def packed_rows(r: Reader, topic_id: int, partition: int, start: int, stop: int, limit: int) -> list[bytes]:
@@ -368,7 +384,7 @@ def offset_at_time(
     state = read_state(r, topic_id, partition)
     if state is None:
         return 0
-    by_append, whole, r = basis == "append", r, archive.outline(r)
+    by_append, whole, r = basis == "append", r, archive.without_fetches(r)
     # Binary search works because neither the append time nor the running maximum of the record times
     # decreases with the offset. Every batch below ``low`` is too early, and the batch at ``high``, if any, is
     # not.
@@ -410,7 +426,7 @@ def offset_after(r: Reader, topic_id: int, partition: int, state: PartitionState
     """
     low, high = state.start_offset, state.next_offset
     # Most cuts are recent, so the last batch is tried first.
-    probe, outline = high - 1, archive.outline(r)
+    probe, outline = high - 1, archive.without_fetches(r)
     while low < high:
         row = require_row(outline, topic_id, partition, probe)
         if row.chunk is not None and row.chunk.first_appended_at <= index < row.appended_at:
@@ -421,6 +437,19 @@ def offset_after(r: Reader, topic_id: int, partition: int, state: PartitionState
             low = row.next_offset
         probe = (low + high) // 2
     return low
+
+
+def place_of(row: IndexRow) -> Place:
+    """Return where a local batch lies in ``JOURNAL``."""
+    return journal.row_key(row.log_index), row.position, row.length
+
+
+def load_batch(r: Reader, row: IndexRow) -> None:
+    """Wait until a local batch is in memory, or raise ``NotLoadedError`` if the reader must not wait."""
+    if not r.is_cached(_JOURNAL, *(place := place_of(row))):
+        if r.on_cold:
+            r.on_cold(ColdRead(Need.BATCH, row.topic_id, row.partition, row.base_offset, row.next_offset))
+        r.load(_JOURNAL, (place,))
 
 
 def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
@@ -438,6 +467,7 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
         if not row.data:
             raise NotLoadedError(row.chunk)
         return row.data  # The hash of the whole chunk was checked when it was unpacked.
+    load_batch(r, row)
     data = r.get_slice(_JOURNAL, journal.row_key(row.log_index), row.position, row.length)
     if data is None:
         # The batch may have moved to the archive since the caller read the row, so look for it there.
@@ -463,22 +493,20 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
 
 
 def read_intact(r: Reader, rows: Sequence[IndexRow]) -> list[bytes]:
-    """Return the verified bytes of many batches, and stop silently before the first damaged one."""
-    batches: list[bytes] = []
-    index, start, entry = 0, 0, b""
-    for row in rows:
-        at = row.position - start
-        # Concurrent publishes share a log entry, so read ahead to get the following batches too.
-        if not row.data and (row.log_index != index or not 0 <= at <= len(entry) - row.length):
-            index, start, at = row.log_index, row.position, 0
-            entry = r.get_slice(_JOURNAL, journal.row_key(index), start, row.length + _READ_AHEAD) or b""
-        batches.append(row.data or entry[at : at + row.length])
+    """Return the verified bytes of many batches, and stop silently before a damaged or cold one."""
+    batches = list(takewhile(bool, [row.data for row in rows]))  # Archived rows come first.
+    if local := rows[len(batches) :]:
+        keys = [journal.row_key(row.log_index) for row in local]
+        batches += r.get_slices(
+            _JOURNAL, keys, [row.position for row in local], [row.length for row in local]
+        )
+    rows = rows[: len(batches)]
     checks = struct.unpack(f">{2 * len(rows)}Q", b"".join(map(xxhash.xxh3_128_digest, batches)))[1::2]
     if list(checks) == [row.check for row in rows]:
         return batches
     # Either a batch is damaged, or a row of format 1 has no hash. So verify the batches one by one.
     batches.clear()
-    with suppress(DamagedRowError):
+    with suppress(DamagedRowError, NotLoadedError):
         for row in rows:
             batches.append(read_batch(r, row, verify=True))
     return batches
@@ -595,6 +623,11 @@ def _decode_state(value: bytes) -> PartitionState:
         )
     form = _STATE if len(value) == _STATE.size else _STATE_TRIMMED
     return PartitionState(*form.unpack(value))
+
+
+def key_at(topic_id: int, partition: int, offset: int) -> bytes:
+    """Return the key that the index row of a batch at this offset has."""
+    return _KEY.pack(topic_id, partition, offset)
 
 
 def row_key(row: IndexRow) -> bytes:

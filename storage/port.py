@@ -8,19 +8,27 @@ committed, as a power cut does).
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Protocol
 
 from holdfast.errors import StorageError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
+from holdfast.storage.cold import ColdRead
 
 #: Returns the index rows of an archived chunk, or raises ``archive.NotLoadedError``. Any thread may call it.
 ChunkSource = Callable[[ChunkRow], Sequence[IndexRow]]
+#: Hears of a read that would wait for the disk, and may raise ``archive.NotLoadedError`` to prevent it.
+ColdGuard = Callable[[ColdRead], None]
+
+#: Names a part of a row by its key, its start and its length.
+Place = tuple[bytes, int, int]
+#: These lengths stand for all of a value, and for the little that a deletion reads of it.
+WHOLE, FOR_DELETION = 1 << 32, 0
 
 
 class Table(Enum):
@@ -84,6 +92,8 @@ class Reader(Protocol):
     #: This function supplies the index rows of archived chunks. If it is None, as in every writer, each chunk
     #: appears as one batch.
     chunks: ChunkSource | None = None
+    #: See ``cold.py``. If it is None, as in every writer, each read waits.
+    on_cold: ColdGuard | None = None
 
     def get(self, table: Table, key: bytes) -> bytes | None: ...
 
@@ -107,16 +117,20 @@ class Reader(Protocol):
     def get_slices(
         self, table: Table, keys: Sequence[bytes], starts: Sequence[int], lengths: Sequence[int]
     ) -> list[bytes]:
-        """Return ``get_slice`` for each key, start and length. A missing key gives no bytes."""
-        return [self.get_slice(table, *place) or b"" for place in zip(keys, starts, lengths, strict=True)]
+        """Return ``get_slice`` for each key, start and length. A missing key gives no bytes.
+
+        The list may end before a slice that is not cached.
+        """
+        places = takewhile(lambda at: self.is_cached(table, *at), zip(keys, starts, lengths, strict=True))
+        return [self.get_slice(table, *place) or b"" for place in places]
 
     def scan_packed(self, table: Table, start: bytes, stop: bytes, size: int, limit: int) -> list[bytes]:
         """Return up to ``limit`` rows of ``scan``, each as ``key + value``.
 
-        The list ends silently before a row that is not ``size`` bytes long, or that cannot be read. ``scan``
-        and ``get`` report such damage. No key may be shorter than ``stop``.
+        The list ends silently before a row that is not ``size`` bytes long, is not cached, or cannot be read.
+        ``scan`` and ``get`` report such damage. No key may be shorter than ``stop``.
         """
-        rows = []
+        rows, limit = [], min(limit, self.cached_rows(table, start, limit))
         with suppress(StorageError):
             for key, value in islice(self.scan(table, start, stop), limit):
                 if len(key) + len(value) != size:
@@ -133,6 +147,24 @@ class Reader(Protocol):
     def last_key(self, table: Table) -> bytes | None:
         """Return the greatest key of the table, or None if the table is empty."""
         ...
+
+    # The last three methods affect only speed, so no replicated result may depend on their answers. A store
+    # without a disk keeps their defaults.
+
+    def is_cached(self, table: Table, key: bytes, start: int = 0, length: int = WHOLE) -> bool:
+        """Tell whether a part of a row, or its absence, can probably be read without waiting for the disk."""
+        return True
+
+    def cached_rows(self, table: Table, start: bytes, rows: int) -> int:
+        """Return about how many of the next ``rows`` rows a scan from ``start`` can read without waiting."""
+        return rows
+
+    def load(self, table: Table, places: Iterable[Place]) -> int:
+        """Wait until the first places are cached, and return their number.
+
+        One call loads at least one place, and about as many as the disk reads in a few milliseconds.
+        """
+        return sum(1 for _ in places)
 
 
 class Writer(Reader, Protocol):
@@ -222,6 +254,8 @@ class Store(Protocol):
 
     #: ``read`` passes this source of archived rows to its readers, as ``Reader.chunks``.
     chunks: ChunkSource | None
+    #: ``read`` passes this function to its readers, as ``Reader.on_cold``.
+    on_cold: ColdGuard | None
 
     def read(self, *, whole_rows: bool = False) -> AbstractContextManager[Reader]:
         """Open a snapshot of the visible data. Hold it briefly, and never across an await.

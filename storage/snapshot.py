@@ -19,7 +19,7 @@ import google_crc32c
 import msgspec
 
 from holdfast.errors import StorageError
-from holdfast.storage import configuration, identity, journal
+from holdfast.storage import configuration, identity, journal, pieces
 from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Staged, Store, Table, Writer
 from holdfast.v1 import log_pb2
@@ -123,7 +123,11 @@ def export(r: Reader, *, chunk_bytes: int = CHUNK_BYTES, payload: bool = True) -
     rows = 0
     parts: list[bytes] = []  # Each row has two parts.
     size = 0
-    for table, number in TABLE_NUMBERS.items():
+    tables = list(TABLE_NUMBERS.items())
+    if pieces.are_allowed(r):
+        # The receiver's store must know the feature level before it gets the first log entry.
+        tables.sort(key=lambda each: each[0] is not Table.CLUSTER)
+    for table, number in tables:
         key_length = value_length = -1
         for key, value in _rows(r, table, covers.last_index, payload):
             # Most rows are as long as the row before them, so they can share its header.
@@ -242,7 +246,7 @@ class Importer:
         if w.count(Table.REFS) == w.count(Table.JOURNAL):
             return None
         for key in w.scan_keys(Table.REFS):
-            if w.get_slice(Table.JOURNAL, key, 0, 1) is None:
+            if not journal.exists(w, key):
                 return journal.index_of(key)
         return None
 
@@ -346,7 +350,7 @@ class Importer:
 
 def _carry_own(r: Reader, w: Writer) -> None:
     """Copy the receiver's META rows, except those about the log, which the snapshot replaces."""
-    for key, value in r.scan(Table.META):
+    for key, value in journal.meta_without_dropped(r):
         if key not in journal.META_KEYS:
             w.put(Table.META, key, value)
 
@@ -374,9 +378,7 @@ def _follow_configuration(w: Writer, *, identified: bool) -> None:
 
 def _version(r: Reader) -> int:
     """Return the stream version for the state's feature level."""
-    applied = configuration.read_applied(r)
-    level = 1 if applied is None else log_pb2.Configuration.FromString(applied.content).level
-    return _OF_LEVEL.get(level, STREAM_VERSION)
+    return _OF_LEVEL.get(configuration.read_level(r), STREAM_VERSION)
 
 
 class _Frames:

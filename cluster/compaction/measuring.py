@@ -11,7 +11,7 @@ from holdfast.common.feature_levels import MEASURING
 from holdfast.storage import cursors, journal, references
 from holdfast.storage.batch_rows import BATCH_OVERHEAD
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.port import Reader, Table
+from holdfast.storage.port import Reader
 from holdfast.storage.references import MIN_UNUSED, References
 from holdfast.v1 import log_pb2
 
@@ -87,7 +87,7 @@ class Measuring:
             if index is None or self._steps_left < 0 or len(self._op.entries) == _MAX_ENTRIES:
                 return False
             work += 2 * ROW_WORK
-            if reader.get_slice(Table.JOURNAL, journal.row_key(index), _SMALL, 1) == b"":
+            if journal.read_slice(reader, index, _SMALL, 1) == b"":
                 self._op.below = self.next_index = index + 1
             else:
                 self._search, self.next_index = WantedBatches(index), index

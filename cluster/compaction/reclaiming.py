@@ -85,7 +85,7 @@ class Reclaiming:
             return None
         self._last_index = self._last_index or journal.read_meta(reader).base_index
         try:
-            if self._collect(archive.outline(reader)):
+            if self._collect(archive.without_fetches(reader)):
                 return None
         except DamagedRowError:
             # Return any draft first, so that its entries are freed even if the caller skips the damaged
@@ -136,12 +136,12 @@ class Reclaiming:
         key = next(reader.scan_keys(table, journal.row_key(self.next_index)), None)
         if key is None or (index := journal.index_of(key)) > self._last_index or self._entries_left <= 0:
             return False
-        self.next_index = index + 1
         if index not in self._waiting:
             if self._is_worth_freeing(reader, index):
                 self._search, self._expiring = WantedBatches(index), 0
             else:
                 self._entries_left -= 1
+        self.next_index = index + 1
         return True
 
     def _is_worth_freeing(self, reader: Reader, index: int) -> bool:
@@ -150,7 +150,7 @@ class Reclaiming:
             # Only the entry's unused bytes are stored, not its size. The entry is worth freeing if it has at
             # most ``limit`` bytes, which is the case if a read at that position returns nothing.
             limit = UNUSED_ONE_IN * waste.read(reader, index)
-            return limit > 0 and not reader.get_slice(Table.JOURNAL, journal.row_key(index), limit, 1)
+            return limit > 0 and not journal.read_slice(reader, index, limit, 1)
         if self._urgent:
             return found.unused >= min(found.size / _URGENT_ONE_IN, _URGENT_BYTES)
         return found.is_sparse

@@ -53,7 +53,7 @@ class WantedBatches:
         """
         if self._places is None:
             return self._read_entry(reader)
-        found = list(self._rows_at(archive.outline(reader), *self._places[-1]))
+        found = list(self._rows_at(archive.without_fetches(reader), *self._places[-1]))
         for row in found:
             if row.log_index == self.index and row.position not in self._positions:
                 self._positions.add(row.position)

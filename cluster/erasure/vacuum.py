@@ -17,7 +17,7 @@ from holdfast.cluster.erasure.stripping import strip
 from holdfast.common.feature_levels import STRIPPED_ENTRIES
 from holdfast.errors import FailedPreconditionError, StorageError, StorageFullError
 from holdfast.storage import erasures, journal, partitions, rewrites
-from holdfast.storage.port import Reader, Staged, Store, Table
+from holdfast.storage.port import WHOLE, Reader, Staged, Store, Table
 
 #: Called with the bytes copied so far, and an estimate of all bytes.
 Report = Callable[[int, int], None]
@@ -100,7 +100,8 @@ def _dropped_bytes(r: Reader, meta: journal.RaftMeta) -> int:
     keys = r.scan_keys(
         Table.JOURNAL, journal.row_key(meta.base_index), journal.row_key(meta.applied_index + 1)
     )
-    return sum(len(r.get(Table.JOURNAL, key) or b"") for key in keys if r.get(Table.REFS, key) is None)
+    unwanted = (journal.index_of(key) for key in keys if r.get(Table.REFS, key) is None)
+    return sum(len(journal.read_slice(r, index, 0, WHOLE) or b"") for index in unwanted)
 
 
 class _Copy:
@@ -114,7 +115,9 @@ class _Copy:
         """Copy every table but the log."""
         for table in Table:
             if table is not Table.JOURNAL:
-                for key, value in self._r.scan(table):
+                for key, value in (
+                    journal.meta_without_dropped(self._r) if table is Table.META else self._r.scan(table)
+                ):
                     self._staged.writer().append(table, key, value)
                     self._count(len(key) + len(value))
 
@@ -137,8 +140,8 @@ class _Copy:
                     f"cannot sort the index in a temporary file: {error}; nothing was changed. "
                     "Set TMPDIR to a directory with free space"
                 ) from error
-            for key in r.scan_keys(Table.REFS):
-                row = whole = journal.expect(r, journal.index_of(key))
+            for key, value in journal.referenced_rows(r):
+                row = whole = journal.parse_value(journal.index_of(key), value)
                 if strips:
                     query = "SELECT position, length FROM batches WHERE entry = ? ORDER BY position"
                     row = strip(whole, db.execute(query, (whole.index,)), applied)

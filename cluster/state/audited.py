@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from holdfast.cluster.names import AUDIT_TOPIC as AUDIT_TOPIC  # noqa: PLC0414
 from holdfast.cluster.state.append import check_append, store_append
@@ -13,7 +13,7 @@ from holdfast.cluster.state.topic_ops import define_topic
 from holdfast.common.feature_levels import DECISIONS, FORMER_VALUES
 from holdfast.errors import InvalidArgumentError, MalformedBatchError
 from holdfast.storage import changes, topics
-from holdfast.storage.port import Table, Writer
+from holdfast.storage.port import WHOLE, Place, Table, Writer
 from holdfast.v1 import log_pb2
 from holdfast.v1.changes_pb2 import Change
 
@@ -126,3 +126,12 @@ class _NotingWriter(Writer):
 
     def last_key(self, table: Table) -> bytes | None:
         return self.w.last_key(table)
+
+    def is_cached(self, table: Table, key: bytes, start: int = 0, length: int = WHOLE) -> bool:
+        return self.w.is_cached(table, key, start, length)
+
+    def cached_rows(self, table: Table, start: bytes, rows: int) -> int:
+        return self.w.cached_rows(table, start, rows)
+
+    def load(self, table: Table, places: Iterable[Place]) -> int:
+        return self.w.load(table, places)

@@ -209,8 +209,8 @@ def test_a_trim_lengthens_the_partitions_row_only_for_cuts(for_cuts: bool, tail:
     assert (row[56:], partitions.read_state(w, 1, 0)) == (tail, trimmed)
 
 
-@pytest.mark.parametrize(("size", "reads"), [(100, 2), (3_000, 10)])
-def test_small_batches_of_one_log_entry_share_a_read(store: Store, size: int, reads: int) -> None:
+@pytest.mark.parametrize("size", [100, 3_000])
+def test_small_batches_share_one_read(store: Store, size: int) -> None:
     batches = [bytes([n]) * size for n in range(20)]
     w, rows = store.writer(), []
     for index, own in enumerate((batches[:10], batches[10:]), journal.read_meta(w).last_index + 1):
@@ -222,7 +222,7 @@ def test_small_batches_of_one_log_entry_share_a_read(store: Store, size: int, re
     with store.read() as reader:
         counted = Mock(wraps=reader)
         assert partitions.read_intact(counted, rows) == batches
-        assert counted.get_slice.call_count == reads
+        assert (counted.get_slices.call_count, counted.get_slice.call_count) == (1, 0)
         assert partitions.read_intact(reader, rows[::-1]) == batches[::-1]
         rows[5] = replace(rows[5], check=1)
         assert partitions.read_intact(reader, rows) == batches[:5]

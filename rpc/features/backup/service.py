@@ -30,7 +30,7 @@ from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import configuration, erasures, journal, snapshot
 from holdfast.storage.archive import ObjectRow
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.port import Reader, Store, Table
+from holdfast.storage.port import Reader, Store
 from holdfast.v1 import cluster_pb2
 
 _T = TypeVar("_T")
@@ -136,7 +136,7 @@ class BackupService(Service):
         self, r: Reader, copied: Sequence[cluster_pb2.LogMark], target: int
     ) -> cluster_pb2.BackupBegin:
         for mark in copied:
-            found = r.get_slice(Table.JOURNAL, journal.row_key(mark.index), 0, journal.ROW_HEADER)
+            found = journal.read_slice(r, mark.index, 0, journal.ROW_HEADER)
             # Do not compare an entry that a vacuum has stripped, because stripping changes the checksum.
             if (
                 found

@@ -1,0 +1,103 @@
+"""Asks Linux which ranges of a file are in its page cache, and has it read others."""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import mmap
+import os
+import sys
+import threading
+from collections.abc import Iterable
+from functools import cache
+from pathlib import Path
+
+from holdfast.storage.waits import Waits
+
+#: No question and no hint covers more bytes, whatever a damaged page claims. Log entries are smaller.
+MAX_RANGE = 32 << 20
+#: Linux cuts a hint down to the disk's read-ahead or its largest request. Both are rarely below this size.
+_HINT_BYTES = 128 << 10
+#: ``mincore`` takes addresses, so the file is mapped in windows of this size. Nothing can be read from them.
+_WINDOW = 16 << 30
+_PROT_NONE = 0
+_MAP_FAILED = ctypes.c_void_p(-1).value
+_Flags = ctypes.c_char * (MAX_RANGE // mmap.PAGESIZE + 1)
+
+
+@cache
+def _libc() -> ctypes.PyDLL:
+    # None of these calls waits for the disk. ``PyDLL`` keeps the GIL, which is costly to get back.
+    libc = ctypes.PyDLL(None, use_errno=True)
+    address, size, number = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int
+    libc.mmap.argtypes, libc.mmap.restype = (address, size, number, number, number, ctypes.c_int64), address
+    libc.munmap.argtypes = address, size
+    libc.mincore.argtypes = address, size, ctypes.c_char_p
+    return libc
+
+
+class PageCache:
+    """Holds an open file. Any thread may use it, and every method may raise ``OSError``."""
+
+    def __init__(self, path: Path, waits: Waits) -> None:
+        self._waits = waits
+        self._windows: dict[int, int] = {}
+        self._mapping = threading.Lock()
+        self._file = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o640)
+        try:
+            _advise(self._file, 0, 0, will_need=False)
+            # Some sandboxes call every page cached, even behind the end of a file.
+            if self.holds(os.fstat(self._file).st_size + MAX_RANGE, 1):
+                raise OSError(errno.ENOTSUP, "the kernel does not tell which pages are cached")
+        except OSError:
+            self.close()
+            raise
+
+    def holds(self, start: int, length: int) -> bool:
+        """Tell whether a range of at most ``MAX_RANGE`` bytes can be read without the disk."""
+        before = start % mmap.PAGESIZE
+        number, at = divmod(start - before, _WINDOW)
+        length, flags = before + min(length, MAX_RANGE), _Flags()
+        if _libc().mincore((self._windows.get(number) or self._map(number)) + at, length, flags):
+            raise OSError(ctypes.get_errno(), "mincore failed")
+        # Each page has one byte, and the value ends at the first page that is not cached.
+        return len(flags.value) * mmap.PAGESIZE >= length
+
+    def read(self, start: int, length: int) -> bytes:
+        """Return a copy of a range."""
+        return os.pread(self._file, length, start)
+
+    def fill(self, ranges: Iterable[tuple[int, int]]) -> None:
+        """Have ranges ``(start, end)`` read side by side, and wait until they are cached."""
+        began = self._waits.clock()
+        parts = [
+            (at, min(end - at, _HINT_BYTES)) for start, end in ranges for at in range(start, end, _HINT_BYTES)
+        ]
+        for start, length in parts:
+            _advise(self._file, start, length, will_need=True)
+        for start, length in parts:
+            self.read(start, length)
+        self._waits.add_read(began)
+
+    def close(self) -> None:
+        while self._windows:
+            _libc().munmap(self._windows.popitem()[1], _WINDOW + MAX_RANGE)
+        os.close(self._file)
+
+    def _map(self, number: int) -> int:
+        with self._mapping:
+            if number not in self._windows:
+                size, start = _WINDOW + MAX_RANGE, number * _WINDOW
+                address = _libc().mmap(None, size, _PROT_NONE, mmap.MAP_SHARED, self._file, start)
+                if address == _MAP_FAILED:
+                    raise OSError(ctypes.get_errno(), "mmap failed")
+                self._windows[number] = address
+            return self._windows[number]
+
+
+def _advise(file: int, start: int, length: int, *, will_need: bool) -> None:
+    """Announce a read, or else turn the read-ahead off."""
+    if sys.platform == "linux":
+        os.posix_fadvise(file, start, length, os.POSIX_FADV_WILLNEED if will_need else os.POSIX_FADV_RANDOM)
+    else:
+        raise OSError(errno.ENOTSUP, "this system is not Linux")

@@ -1,0 +1,41 @@
+"""Brings cold rows into memory. These functions wait for the disk, so threads call them."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from holdfast.storage import archive, journal, partitions
+from holdfast.storage.cold import ColdRead, Need
+from holdfast.storage.port import WHOLE, Place, Reader, Table
+
+#: A load looks at most this many index rows ahead of its reader.
+_ROWS_AHEAD = 2_048
+
+
+def load_ahead(r: Reader, cold: ColdRead) -> None:
+    """Load what a reader lacks, and a bounded amount of what follows it in the partition."""
+    r, at = archive.outline(r), (cold.topic_id, cold.partition, cold.base_offset)
+    if cold.need is Need.ENTRY:
+        r.load(Table.JOURNAL, [(journal.row_key(cold.log_index), 0, WHOLE)])
+    elif cold.need is Need.INDEX_ROW:
+        r.load(Table.INDEX, [(partitions.key_at(*at), 0, WHOLE)])
+        partitions.index_at(r, *at)  # The row may be the last of the previous page.
+    elif cold.need is Need.INDEX_SCAN:
+        deque(islice(partitions.rows_from(r, *at), _ROWS_AHEAD // 4), maxlen=0)
+    else:
+        r.load(Table.JOURNAL, _batches_from(r, *at))
+
+
+def load_all(r: Reader, table: Table, places: Sequence[Place]) -> None:
+    """Load any number of places, in rounds that leave room for other readers of the disk."""
+    done = 0
+    while done < len(places):
+        done += r.load(table, places[done:])
+
+
+def _batches_from(r: Reader, topic_id: int, partition: int, offset: int) -> Iterator[Place]:
+    for row in islice(partitions.rows_from(r, topic_id, partition, offset), _ROWS_AHEAD):
+        if row.length and row.chunk is None:
+            yield partitions.place_of(row)

@@ -1,0 +1,134 @@
+"""The store reads little of a cold file, in few waits, and a wrong hint costs only speed."""
+
+import random
+import sys
+
+import pytest
+
+from holdfast.storage import journal
+from holdfast.storage.hints import layout, support
+from holdfast.storage.hints.locator import LOAD_BYTES
+from holdfast.storage.hints.page_cache import PageCache
+from holdfast.storage.loading import load_all
+from holdfast.storage.port import FOR_DELETION, WHOLE, Table
+from tests.cold.cold_files import append, command, counted
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="hints need Linux")]
+JOURNAL, LARGE = Table.JOURNAL, 260_000
+
+
+def filled(stores, sizes, level=10):
+    store = stores.open(level=level)
+    indexes = append(store, sizes)
+    return stores.cold(store), indexes
+
+
+@pytest.mark.parametrize(("level", "most"), [(9, 300_000), (10, 100_000)])
+def test_a_scattered_small_record_costs_one_piece_or_one_row(stores, level, most):
+    store, indexes = filled(stores, [LARGE] * 40, level)
+    with store.read() as reader, counted() as used:
+        for index in indexes[::2]:
+            assert (
+                journal.read_slice(reader, index, journal.ROW_HEADER + 150_000, 200)
+                == command(index, LARGE)[150_000:150_200]
+            )
+    assert 0 < used.bytes / 20 < most
+    assert used.faults < 20
+
+
+@pytest.mark.parametrize("sizes", [[LARGE] * 20, [300] * 15_000], ids=["large", "small"])
+def test_a_scan_of_the_log_reads_ahead(stores, sizes):
+    store, indexes = filled(stores, sizes)
+    with store.read() as reader, counted() as used:
+        assert [journal.index_of(key) for key, _ in reader.scan(JOURNAL)] == list(indexes)
+    assert sum(sizes) / 2 < used.bytes < 1.5 * sum(sizes)
+    assert used.faults + store.waits.reads < 60
+
+
+def test_a_scan_of_small_rows_reads_ahead(stores):
+    store = stores.open()
+    for number in range(40_000):
+        store.writer().append(Table.INDEX, number.to_bytes(16), bytes(90))
+    store.commit()
+    store = stores.cold(store)
+    with store.read() as reader, counted() as used:
+        assert sum(1 for _ in reader.scan(Table.INDEX)) == 40_000
+    assert used.bytes > 4_000_000
+    assert used.faults + store.waits.reads < 60
+
+
+@pytest.mark.parametrize("level", [9, 10])
+def test_a_question_reads_no_value_and_a_load_is_bounded(stores, level):
+    store, indexes = filled(stores, [LARGE] * 20, level)
+    keys = [journal.row_key(index) for index in indexes]
+    with store.read() as reader:
+        with counted() as used:
+            assert not any(reader.is_cached(JOURNAL, key) for key in keys)
+            assert reader.get_slices(JOURNAL, keys, [0] * 20, [10] * 20) == []
+        assert used.bytes < LARGE
+        loaded = reader.load(JOURNAL, [(key, 0, WHOLE) for key in keys])
+        assert 0 < loaded <= LOAD_BYTES // LARGE + 1
+        assert [reader.is_cached(JOURNAL, key) for key in keys] == [at < loaded for at in range(20)]
+
+
+def test_a_read_of_many_slices_ends_soon_after_its_first_cold_one(stores):
+    store, indexes = filled(stores, [300] * 15_000)
+    keys = [journal.row_key(index) for index in indexes[::30]]
+    with store.read() as reader:
+        store.writer().get(JOURNAL, keys[0])
+        for _ in range(25_000):
+            assert reader.is_cached(JOURNAL, keys[0], 0, 10)
+        assert 1 < len(reader.get_slices(JOURNAL, keys, [0] * 500, [10] * 500)) <= 16
+
+
+@pytest.mark.parametrize("level", [9, 10])
+def test_a_deletion_reads_only_first_pages_and_needs_no_more_than_was_loaded(stores, level):
+    store, indexes = filled(stores, [LARGE] * 40, level)
+    keys, before = [journal.row_key(index) for index in indexes], store.usage().used
+    with counted() as used:
+        load_all(store.writer(), JOURNAL, [(key, 0, FOR_DELETION) for key in keys])
+        assert all(store.writer().delete(JOURNAL, key) for key in keys)
+    assert used.bytes < 40 * LARGE / 8
+    assert used.faults < 20
+    store.show()
+    assert store.usage().used < before - 40 * LARGE
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_misread_pages_change_no_result_and_no_hint_leaves_the_file(stores, monkeypatch, seed):
+    rng = random.Random(seed)
+    sizes = rng.choices((100, 3_000, 140_000), (20, 5, 1), k=400)
+    store, indexes = filled(stores, sizes)
+    read, hints = PageCache.read, []
+
+    def misread(self, start, length):
+        page = bytearray(read(self, start, length))
+        for _ in range(rng.choice((1, 10, 300))):
+            page[rng.randrange(len(page))] = rng.randrange(256)
+        return bytes(page[: rng.choice((length, length, length, rng.randrange(length)))])
+
+    monkeypatch.setattr(PageCache, "read", misread)
+    monkeypatch.setattr(PageCache, "holds", lambda *_: rng.random() < 0.7)
+    monkeypatch.setattr(PageCache, "fill", lambda _, ranges: hints.extend(ranges))
+    for index, size in zip(indexes, sizes, strict=True):
+        with store.read() as reader:
+            assert journal.expect(reader, index).command == command(index, size)
+            if index % 20 == 0:
+                assert sum(1 for _ in reader.scan(JOURNAL, journal.row_key(index))) == indexes.stop - index
+    assert hints
+    assert all(0 <= start < end <= (store.path / "data.mdb").stat().st_size for start, end in hints)
+
+
+@pytest.mark.parametrize("cause", ["layout", "kernel"])
+def test_the_read_ahead_stays_on_where_hints_cannot_work(stores, monkeypatch, caplog, cause):
+    assert not stores.open("usual")._side.environment.env.flags()["readahead"]
+    if cause == "layout":
+        support._check_layout.cache_clear()
+        monkeypatch.setattr(support, "PAGE_HEADER", layout.PAGE_HEADER + 8)
+    else:
+        monkeypatch.setattr(PageCache, "holds", lambda *_: True)
+    store = stores.open(level=10)
+    (index,) = append(store, [LARGE])
+    assert store._side.environment.env.flags()["readahead"]
+    assert journal.expect(store.writer(), index).command == command(index, LARGE)
+    assert "reads of old data may delay other calls" in caplog.text
