@@ -139,6 +139,22 @@ def decode_entry(entry: bytes) -> tuple[int, list[DecodedOp]]:
     return time_us, ops
 
 
+def op_head(framed: bytes) -> bytes:
+    """Return the serialised ``Op`` of a framed operation."""
+    return framed[_OP.size : _OP.size + _OP.unpack_from(framed)[0]]
+
+
+def entry_heads(entry: bytes) -> list[bytes]:
+    """Return each serialised ``Op`` of an entry, without checking or parsing it."""
+    heads, at = [], _HEAD.size
+    while at + _OP.size <= len(entry) and entry[0] == _VERSION:
+        op_length, blob_length = _OP.unpack_from(entry, at)
+        at += _OP.size + op_length
+        heads.append(entry[at - op_length : at])
+        at += blob_length
+    return heads
+
+
 def blank_op(entry: bytes, position: int) -> bytes:
     """Replace one operation of an entry with an empty one, which every release refuses without effect."""
     ends = [ENTRY_OVERHEAD, *(each.blob_start + each.blob_length for each in decode_entry(entry)[1])]

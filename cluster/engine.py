@@ -19,6 +19,7 @@ and counts its own copy only once that is durable.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import Executor
 
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration, Member, founding
@@ -50,7 +51,8 @@ class Engine:
     """Runs one member of a replication group.
 
     ``members`` come from the settings, and apply until the log has a configuration. With no members, the node
-    waits to be added to a cluster. ``watched`` tells whether a client waits for new entries here.
+    waits to be added to a cluster. ``watched`` tells whether a client waits for new entries here. ``threads``
+    wait for cold rows in the engine's place; a store without a disk needs none.
 
     Any thread may call ``propose``, ``read_barrier``, ``status`` and ``stop``. Other methods belong to the
     engine's thread unless they say otherwise. After an I/O error or a proof of divergence, the engine sets
@@ -73,6 +75,7 @@ class Engine:
         cures: Cures = ALL,
         own: Member | None = None,
         watched: Callable[[], bool] = lambda: False,
+        threads: Executor | None = None,
     ) -> None:
         if not isinstance(members, Configuration):
             members = founding(members)
@@ -98,6 +101,7 @@ class Engine:
             host=self._requests,
             cures=cures,
             emit=events,
+            threads=threads,
         )
         self._requests.attach(self.core)
         self.failed: BaseException | None = None
@@ -384,7 +388,7 @@ class Engine:
 
     def next_wakeup(self, now: float) -> float:
         """Return the monotonic time at which a turn is due even if no event arrives."""
-        if self._again:
+        if self._again or self.core.disk_reads.has_news:
             return now
         due = self.core.next_wakeup(now) + _TICK
         waiting = self._requests.next_wakeup(now)
@@ -444,7 +448,7 @@ class Engine:
         self._frames += len(arrived)
         if arrived and not core.needs_tick and self.next_wakeup(began) > began:
             return  # Nothing needs a tick, for example after an ack for an entry that is already committed.
-        core.needs_tick = False
+        core.needs_tick = core.disk_reads.has_news = False
         requests.sweep(began)
         store, journal, settings = self._store, core.journal, self._settings
         flushed = False

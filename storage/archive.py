@@ -99,7 +99,7 @@ class NotLoadedError(UnavailableError):
             if isinstance(missing, ColdRead)
             else f"{missing} are in the archive, and have not been fetched yet"
         )
-        self.chunk = missing
+        self.missing = missing
 
 
 class _WithChunks:

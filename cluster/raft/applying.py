@@ -24,7 +24,9 @@ class Applying(RaftParts):
         applied = self._SyncObj__raftLastApplied
         if self.roster.holds_at == applied + 1 and not self.leader_commit:
             return False
-        return self._SyncObj__raftCommitIndex > applied and not self.repair.blocks(applied + 1)
+        return self._SyncObj__raftCommitIndex > applied and not (
+            self.repair.blocks(applied + 1) or self.disk_reads.blocks_applying
+        )
 
     def _cap_commit(self) -> None:
         """Lower the commit index so that the leader's copy counts only once it is durable (fault 9).
@@ -52,7 +54,7 @@ class Applying(RaftParts):
             self._cap_commit()
         index = self._SyncObj__raftLastApplied
         last = min(self._SyncObj__raftCommitIndex, index + self.settings.apply_entries)
-        if index >= last:
+        if index >= last or self.disk_reads.blocks_applying:
             return False
         journal = self.journal
         budget = self.settings.apply_bytes
@@ -70,6 +72,8 @@ class Applying(RaftParts):
             term = journal.term(index)
             results: list[log_pb2.OpResult] = []
             if command.kind == COMMAND:
+                if not self.disk_reads.may_apply(index, command.data):
+                    break
                 budget -= len(command.data)
                 newest = command.data
                 applied = self.machine.apply(self.store.writer(), index, command.data)
@@ -124,6 +128,14 @@ class Applying(RaftParts):
         return True
 
     def _SyncObj__tryLogCompaction(self) -> None:
+        self._trim()
+        try:
+            # This runs on a full disk too, because the operations that dropped these entries would have.
+            self.disk_reads.delete_dropped()
+        except DamagedRowError as damage:
+            self.repair.want(damage)
+
+    def _trim(self) -> None:
         """Trim the log. Delete a bounded number of rows, and only in turns that write anyway.
 
         A broker that refuses records may have no such turns, so it trims while it has the space to write.
@@ -135,6 +147,9 @@ class Applying(RaftParts):
         journal = self.journal
         limit = self.settings.trim_rows_per_turn
         base, target = journal.base_index, self.trimming.target()
+        if target > base:
+            # The new base is read, to check its term.
+            target = self.disk_reads.loaded_base(base, target)
         if target > base:
             self._sweeping = True
             try:

@@ -8,6 +8,7 @@ on the engine's thread.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from concurrent.futures import Executor
 
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration, Member
@@ -35,6 +36,7 @@ from holdfast.cluster.raft.adapter import (
 )
 from holdfast.cluster.raft.applying import Applying
 from holdfast.cluster.raft.cures import Cures
+from holdfast.cluster.raft.disk_reads import DiskReads
 from holdfast.cluster.raft.election import PreVote
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.following import Following
@@ -91,6 +93,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         host: Host,
         cures: Cures,
         emit: EventSink | None,
+        threads: Executor | None,
     ) -> None:
         self.settings = settings
         self.node_id = node_id
@@ -102,6 +105,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.host = host
         self.emit = emit
         self.journal = StoreJournal(store, settings.cache_bytes)
+        self.disk_reads = DiskReads(store, threads, transport.wake)
         self.outbox = Outbox(transport, hold=cures.hold_until_durable)
         self.envelope = messages.Envelope(rng.getrandbits(63) | 1)
         self.transport = transport

@@ -369,11 +369,12 @@ class StoreJournal:
         return (self.command(index), index, term)
 
     def place(self, index: int) -> Entry:
-        """Return an entry, with an empty command if it is damaged: PySyncObj needs only index and term."""
-        try:
-            return self.entry(index)
-        except DamagedRowError:
-            return (_BASE, index, self.term(index) or 0)
+        """Return an entry, with an empty command unless it is recent: PySyncObj needs only index and term."""
+        return self._cache.get(index, _BASE), index, self.term(index) or 0
+
+    def holds(self, index: int) -> bool:
+        """Tell whether an entry is among the newest, which need not be read from the store."""
+        return index in self._cache
 
     def command(self, index: int) -> Command:
         """Return the entry's content.
@@ -388,7 +389,7 @@ class StoreJournal:
         return command
 
     def batch(self, first: int, last: int, max_entries: int, max_bytes: int) -> list[Entry]:
-        """List the entries from ``first`` to ``last`` that fit the bounds, but at least one.
+        """List the entries from ``first`` to ``last`` that fit the bounds and are cached, but at least one.
 
         Raises:
             DamagedRowError: the first entry is damaged. A later damaged entry only ends the list.
@@ -396,6 +397,10 @@ class StoreJournal:
         found: list[Entry] = []
         size = 0
         for index in range(first, min(last, self.last_index, first + max_entries - 1) + 1):
+            if found and not (
+                index in self._cache or self._store.writer().is_cached(Table.JOURNAL, rows.row_key(index))
+            ):
+                break
             try:
                 command = self.command(index)
             except DamagedRowError:

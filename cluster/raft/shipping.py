@@ -140,7 +140,12 @@ class Shipper:
             and follower.can_send(core.settings)
             and not self._repair.blocks(next_index)
             and not self._departures.withholds_entries(follower)
+            and self._is_in_memory(follower, next_index)
         )
+
+    def _is_in_memory(self, follower: Follower, index: int) -> bool:
+        core = self._core
+        return core.journal.holds(index) or core.disk_reads.may_read(follower.node_id, index)
 
     def _send_entries(self, hungry: dict[Follower, int], last: int, now: float) -> None:
         """Send followers their entries, each with the commit index that the follower is to hear."""
@@ -205,7 +210,7 @@ class Shipper:
             return False
         follower.sent(upto, size, now)
         core.set_next_index(follower, upto + 1)
-        return upto < last and follower.can_send(core.settings)
+        return upto < last and follower.can_send(core.settings) and self._is_in_memory(follower, upto + 1)
 
     def _frame(self, first: int, last: int, commit: int) -> _Made:
         core = self._core

@@ -19,8 +19,6 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Iterator
-from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 
 import google_crc32c
@@ -31,11 +29,12 @@ from holdfast.cluster.raft.membership.hand_over import HandOver
 from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.repair import Repair
+from holdfast.cluster.raft.snapshot_source import SnapshotSource
 from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import InternalError, StorageError, StorageFullError
-from holdfast.storage import erasures, journal, snapshot
+from holdfast.storage import erasures, snapshot
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.port import Reader, Store
+from holdfast.storage.port import Store
 from holdfast.v1 import peer_pb2
 
 logger = logging.getLogger(__name__)
@@ -53,9 +52,7 @@ class SnapshotTail(NamedTuple):
 class _Sending:
     """Tracks one outgoing snapshot for one follower."""
 
-    def __init__(
-        self, store: Store, follower: Follower, snapshot_id: int, now: float, chunk_bytes: int
-    ) -> None:
+    def __init__(self, source: SnapshotSource, follower: Follower, snapshot_id: int, now: float) -> None:
         self.follower = follower
         self.snapshot_id = snapshot_id
         self.began = now
@@ -64,8 +61,8 @@ class _Sending:
         self.checked_at = now
         #: The heartbeat round whose reply shows whether the unacknowledged chunks were lost, or 0.
         self.check_round = 0
-        self._context: AbstractContextManager[Reader] | None = store.read(whole_rows=True)
-        reader = self._context.__enter__()
+        self._source = source
+        self.covers, self.stamp_us = source.covers, source.stamp_us
         #: The chunks that were read but are not acknowledged yet, as ``(offset, data, is last)``.
         self.kept: deque[tuple[int, bytes, bool]] = deque()
         self.kept_bytes = 0
@@ -75,26 +72,18 @@ class _Sending:
         #: The follower has all bytes below this offset.
         self.confirmed = 0
         self.exhausted = False
-        try:
-            self.covers = snapshot.point(reader)
-            self.stamp_us = journal.read_stamp(reader).time_us
-            self._pieces = _cut(snapshot.export(reader, chunk_bytes=chunk_bytes), chunk_bytes)
-            self._ahead = next(self._pieces)
-        except BaseException:
-            self.close()
-            raise
 
-    def more(self) -> None:
-        """Take one more chunk from the state."""
-        data = self._ahead
-        try:
-            self._ahead = next(self._pieces)
-        except StopIteration:
-            self.exhausted = True
+    def more(self) -> bool:
+        """Take one more chunk from the state; return False if it has not been read yet."""
+        if (chunk := self._source.take()) is None:
+            return False
+        data, self.exhausted = chunk
+        if self.exhausted:
             self.close()
         self.kept.append((self.taken, data, self.exhausted))
         self.kept_bytes += len(data)
         self.taken += len(data)
+        return True
 
     def acked(self, next_offset: int) -> bool:
         """Drop acknowledged chunks. Return False if the follower asks for a dropped one."""
@@ -111,16 +100,7 @@ class _Sending:
 
     def close(self) -> None:
         """Let go of the read transaction."""
-        context, self._context = self._context, None
-        if context is not None:
-            context.__exit__(None, None, None)
-
-
-def _cut(pieces: Iterator[bytes], size: int) -> Iterator[bytes]:
-    """Split pieces to at most ``size``, because a row may be large and heartbeats queue behind it."""
-    for piece in pieces:
-        for at in range(0, len(piece), size):
-            yield piece[at : at + size]
+        self._source.close()
 
 
 class _Receiving:
@@ -201,9 +181,9 @@ class Snapshots:
         if sending is None:
             if follower.node_id in self._silent or now < self._retry_at.get(follower.node_id, 0.0):
                 return False
-            sending = self._sending[follower.node_id] = _Sending(
-                core.store, follower, core.rng.getrandbits(62) | 1, now, settings.snapshot_chunk_bytes
-            )
+            snapshot_id = core.rng.getrandbits(62) | 1
+            source = SnapshotSource(core.store, core.disk_reads, settings.snapshot_chunk_bytes)
+            sending = self._sending[follower.node_id] = _Sending(source, follower, snapshot_id, now)
         if now - max(sending.progress_at, sending.checked_at) > settings.snapshot_retry:
             # Do not resend yet: the chunks may only be late, and resending would clog a slow link. Start a
             # heartbeat round instead. A link keeps its order, so if the follower answers that round without
@@ -221,8 +201,8 @@ class Snapshots:
             not sending.exhausted
             and sending.kept_bytes < settings.snapshot_window_bytes
             and len(sending.kept) < settings.window_messages
+            and sending.more()
         ):
-            sending.more()
             offset, data, last = sending.kept[-1]
             if not self._send(follower, sending, offset, data, last):
                 return True

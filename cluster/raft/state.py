@@ -17,6 +17,7 @@ from holdfast.cluster.ports import (
 )
 from holdfast.cluster.raft import messages
 from holdfast.cluster.raft.cures import Cures
+from holdfast.cluster.raft.disk_reads import DiskReads
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
@@ -65,6 +66,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     emit: EventSink | None
     directory: OwnDirectory
     journal: StoreJournal
+    disk_reads: DiskReads
     transport: Transport
     outbox: Outbox
     envelope: messages.Envelope

@@ -15,8 +15,7 @@ from holdfast.conditions.budget import TURN_WORK, Budget
 from holdfast.errors import HoldfastError, InvalidArgumentError, StaleGroupError, UnknownTopicError
 from holdfast.records import DEFAULT_LIMITS, BatchLimits
 from holdfast.storage import topics
-from holdfast.storage.archive import NotLoadedError
-from holdfast.storage.batch_rows import ChunkRow
+from holdfast.storage.archive import Missing, NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -57,7 +56,7 @@ class Router:
     ) -> None:
         self.damage: list[DamagedRowError] = []
         #: The routes that wait for an archived chunk.
-        self._cold: dict[Cursor, ChunkRow] = {}
+        self._cold: dict[Cursor, Missing] = {}
         self._limits = limits
         self._max_step_bytes = max_step_bytes
         self._gathers = gathers
@@ -138,7 +137,7 @@ class Router:
                 self.damage.append(error)
                 cursor.waiting_reason, cursor.not_before = error.message, now + _RETRY_S
             except NotLoadedError as miss:
-                self._cold[cursor] = miss.chunk
+                self._cold[cursor] = miss.missing
             self._round_work += left - budget.left
             self._round_bytes += cursor.draft.bytes - before
             if turns > 1 and self._may_read(cursor, now):
@@ -174,14 +173,14 @@ class Router:
             cursor.not_before = now + (error.retry_after_ms / 1_000 or _RETRY_S)
         cursor.rewind()
 
-    def request_chunks(self, request: Callable[[ChunkRow], HoldfastError | None]) -> bool:
-        """Ask for the archived chunks that routes wait for, and tell whether there are any.
+    def request_loads(self, request: Callable[[Missing], HoldfastError | None]) -> bool:
+        """Ask for the cold or archived rows that routes wait for, and tell whether there are any.
 
         Args:
-            request: has a chunk fetched, and returns the error if that has just failed.
+            request: has them loaded, and returns the error if that has just failed.
         """
-        for cursor, chunk in self._cold.items():
-            if (error := request(chunk)) is not None:
+        for cursor, missing in self._cold.items():
+            if (error := request(missing)) is not None:
                 cursor.waiting_reason = error.message
         return bool(self._cold)
 

@@ -101,7 +101,9 @@ def check_room(context: EntryContext, topic_id: int, wanted: int) -> None:
     of_all = idempotency.count(w) + wanted - limits.max_idempotency_keys
     if of_topic <= 0 and of_all <= 0:
         return
-    expired = [found for _, found, _ in islice(idempotency.expired(w, context.time_us), _purged(wanted))]
+    expired = [
+        found for _, found, _ in islice(idempotency.expired(w, context.time_us), purged_beside(wanted))
+    ]
     is_topic_full = of_topic > expired.count(topic_id)
     if is_topic_full or of_all > len(expired):
         bound = limits.max_idempotency_keys_per_topic if is_topic_full else limits.max_idempotency_keys
@@ -136,7 +138,7 @@ def store_idempotency_entries(
 
 def make_room(context: EntryContext, wanted: int) -> None:
     """Delete expired idempotency entries, a bounded number, before ``wanted`` are written."""
-    _forget(context, _purged(wanted))
+    _forget(context, purged_beside(wanted))
 
 
 def expire_idempotency_entries(context: EntryContext, op: log_pb2.ExpireMarksOp) -> log_pb2.OpResult:
@@ -171,7 +173,8 @@ def takes_no_keys(topic: str) -> FailedPreconditionError:
     )
 
 
-def _purged(wanted: int) -> int:
+def purged_beside(wanted: int) -> int:
+    """Return how many expired entries an operation deletes at most, if it writes ``wanted`` new ones."""
     return _PURGED_PER_ENTRY * wanted + _PURGED_BESIDE
 
 

@@ -15,7 +15,7 @@ import asyncio
 import heapq
 import itertools
 import logging
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from typing import Protocol, TypeVar
 
@@ -115,7 +115,10 @@ class EngineBridge:
         self.reported_index = 0
         #: This optional callback gets each proposal, to measure how long it takes.
         self.on_propose: Callable[[asyncio.Future[Completed]], None] | None = None
-        #: Runs the reads of ``read_repaired``. A node sets this to its cache of the archive.
+        #: Calls a function that proposes a framed operation. A node sets this to ``Loading.propose``.
+        self.preloading: Callable[[bytes, Callable[[], Awaitable[Completed]]], Awaitable[Completed]]
+        self.preloading = lambda _, propose: propose()
+        #: Runs the reads of ``read_repaired``. A node sets this to ``Loading.read``.
         self.fetching: Fetching = _read_once
         #: Makes the proposals of all ready tasks share a log entry. Only a threaded engine needs this.
         self.gather: Callable[[], None] = lambda: None
@@ -170,7 +173,7 @@ class EngineBridge:
             HoldfastError: refused by the engine or by the state machine.
         """
         start = self._clock.monotonic()
-        outcome = unwrap(await self.propose(op, timeout))
+        outcome = unwrap(await self.preloading(op, lambda: self.propose(op, timeout)))
         await self.wait_applied(outcome[1], max(0.0, timeout - (self._clock.monotonic() - start)))
         return outcome
 
@@ -231,7 +234,7 @@ class EngineBridge:
         return (await future).error is None
 
     async def read_repaired(self, read: Callable[[], _T], timeout: float, *, needed: bool = False) -> _T:
-        """Call ``read``, and again after damaged rows were repaired or archived chunks were fetched.
+        """Call ``read``, and again after damaged rows were repaired, or cold or archived ones were loaded.
 
         ``needed``: see ``Engine.repair``.
 

@@ -11,7 +11,9 @@ import logging
 import random
 import secrets
 import threading
+import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -55,6 +57,7 @@ from holdfast.rpc.process.node_services import RULES, NodeServices
 from holdfast.rpc.process.scrubbing import Scrubbing
 from holdfast.rpc.process.watchdog import INTERVAL_S, Watchdog, WatchedThread
 from holdfast.rpc.process.wiring import engine_settings
+from holdfast.rpc.runtime.loading import THREADS
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.services.monitoring.activity import ActivityService
@@ -121,6 +124,8 @@ class Broker:
         self._transport: TcpTransport | None = None
         self._bridge: EngineBridge | None = None
         self._engine: EngineLike | None = None
+        # The engine has threads of its own, so that its loads do not queue behind those of replays.
+        self._engine_reads = ThreadPoolExecutor(THREADS, thread_name_prefix="holdfast-read-log")
         self._thread: EngineThread | None = None
         self._server: grpc.aio.Server | None = None
         self._health: HealthReporter | None = None
@@ -287,6 +292,7 @@ class Broker:
                 _ENGINE_S,
             )
             return
+        await asyncio.to_thread(self._engine_reads.shutdown)
         if self._transport is not None:
             self._transport.close()
         if self._store is not None:
@@ -311,6 +317,7 @@ class Broker:
             node_id=settings.node_id,
             quota_bytes=settings.quota_bytes,
         )
+        store.waits.clock, store.waits.processor_clock = self._clock.monotonic, time.thread_time
         await asyncio.to_thread(check_start, settings, store)
         self.topology.joins |= must_wait(settings, store)
         if settings.site:
@@ -333,6 +340,7 @@ class Broker:
                 machine=StateMachine(events=events),
                 sink=bridge,
                 watched=bridge.watched,
+                threads=self._engine_reads,
                 events=events,
             )
 

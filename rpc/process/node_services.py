@@ -172,5 +172,6 @@ class NodeServices:
         async with node.groups.transferring() if drain_s else nullcontext():
             node.groups.close()
         await self[SubscribeService].close()
+        node.loading.close()
         await node.chunks.close()
         await node.leader.close()

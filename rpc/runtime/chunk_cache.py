@@ -1,7 +1,7 @@
 """Fetches archived chunks for a broker's readers, reads ahead of them, and caches the chunks in memory.
 
 A read never waits inside its transaction: it raises ``NotLoadedError``, and is repeated after the fetch.
-A reader that has nothing else to do uses ``read``. One that serves other partitions too uses ``request``.
+Readers get here through ``loading.py``.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ class ChunkCache:
         Raises:
             NotLoadedError: the chunk is not cached.
         """
-        if not self._is_on_loop():
+        if not is_running_on(self._loop):
             return self.peek(chunk)
         entry = self._entries.get(chunk)
         if entry is None:
@@ -153,7 +153,8 @@ class ChunkCache:
             try:
                 return read()
             except NotLoadedError as miss:
-                chunk = miss.chunk
+                if not isinstance(chunk := miss.missing, ChunkRow):
+                    raise
             finally:
                 self._held = {}
             # A chunk that was missed twice did not stay in the cache. Keep such chunks until the read ends,
@@ -192,12 +193,6 @@ class ChunkCache:
             for task in fetches:
                 task.cancel()
             await asyncio.wait(fetches)
-
-    def _is_on_loop(self) -> bool:
-        try:
-            return asyncio.get_running_loop() is self._loop
-        except RuntimeError:
-            return False
 
     # -- fetching -----------------------------------------------------------
 
@@ -336,6 +331,14 @@ class ChunkCache:
                 self._drop(chunk)
             entry.is_recent = False
         self._sweeper = self._loop.call_later(SWEEP_S, self._sweep) if self._entries else None
+
+
+def is_running_on(loop: asyncio.AbstractEventLoop) -> bool:
+    """Tell whether the caller runs on this event loop, and not in a thread."""
+    try:
+        return asyncio.get_running_loop() is loop
+    except RuntimeError:
+        return False
 
 
 def _weight(chunk: ChunkRow) -> int:

@@ -13,7 +13,7 @@ from typing import Protocol
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.group.claims import Claim
-from holdfast.cluster.delivery.group.context import GroupContext, Kind, RequestChunk, Token
+from holdfast.cluster.delivery.group.context import GroupContext, Kind, RequestLoad, Token
 from holdfast.cluster.delivery.group.live_groups import LiveGroups
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -64,7 +64,7 @@ class GroupHost:
         level: Callable[[], int] = lambda: LATEST,
         auditor: Auditor | None = None,
         pacer: Pacer | None = None,
-        request_chunk: RequestChunk = lambda _chunk, _wake: None,
+        request_load: RequestLoad = lambda _chunk, _wake: None,
     ) -> None:
         self.pacer = pacer or Pacer()
         self._auditor = auditor or Auditor(bridge)
@@ -98,7 +98,7 @@ class GroupHost:
                 level=level,
                 damaged=bridge.report_needed,
                 budget=lambda: self.pacer,
-                request_chunk=request_chunk,
+                request_load=request_load,
             ),
             self._loop.time,
             self._tick_by,

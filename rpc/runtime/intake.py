@@ -178,10 +178,15 @@ class Ticket:
         """
         now = asyncio.get_running_loop().time
         deadline = now() + timeout
+
+        def propose() -> asyncio.Future[Completed]:
+            return self.propose(op, records, max(0.0, deadline - now()), term)
+
         for _ in range(_ROUNDS):
             if not write.left:
                 break
-            done = await self.propose(write.op(), records, max(0.0, deadline - now()), term)
+            op = write.op()
+            done = await self._intake.bridge.preloading(op, propose)
             if done.result is None or done.result.error.reason != DuplicateKeysError.reason:
                 return done
             write.repeated(done.result.marked)

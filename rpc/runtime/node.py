@@ -36,6 +36,7 @@ from holdfast.rpc.runtime.chunk_cache import ChunkCache, Rows
 from holdfast.rpc.runtime.coordinator import Coordinator
 from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.rpc.runtime.intake import Intake
+from holdfast.rpc.runtime.loading import Loading
 from holdfast.rpc.runtime.steps import StepDriver
 from holdfast.rpc.settings import MIB, Settings
 from holdfast.storage.batch_rows import ChunkRow
@@ -145,6 +146,16 @@ class Node:
         self.egress = Egress(
             bounds.max_outgoing_bytes, bounds.max_outgoing_bytes_per_peer, bounds.stalled_after
         )
+        self.chunks = ChunkCache(
+            bridge.loop,
+            store,
+            lambda chunk: self.load_chunk(chunk),  # noqa: PLW0108  (it is set later)
+            lambda: self.catch_up(timeout),
+            settings.archive.cache_mib * MIB,
+        )
+        self.loading = Loading(bridge.loop, store, self.chunks, bridge.stamp_us)
+        store.chunks, store.on_cold = self.chunks.rows, self.loading.guard
+        bridge.fetching, bridge.preloading = self.loading.read, self.loading.propose
         self.intake = Intake(
             bridge,
             self.policy,
@@ -155,14 +166,6 @@ class Node:
         )
         self.steps = StepDriver(store, bridge, self.intake, clock)
         self._engines: dict[type, object] = {}
-        self.chunks = ChunkCache(
-            bridge.loop,
-            store,
-            lambda chunk: self.load_chunk(chunk),  # noqa: PLW0108  (it is set later)
-            lambda: self.catch_up(timeout),
-            settings.archive.cache_mib * MIB,
-        )
-        store.chunks, bridge.fetching = self.chunks.rows, self.chunks.read
 
     def add(self, engine: object) -> None:
         """Keep a feature's engine, which the feature's services and jobs get as ``node[Archive]``."""
@@ -226,7 +229,7 @@ class Node:
             lambda: self.topology.configuration.level,
             self.auditor,
             self.pacer,
-            self.chunks.request,
+            self.loading.request,
         )
 
 

@@ -86,7 +86,8 @@ class StepDriver:
         Raises:
             HoldfastError: the operation was refused, or its outcome is unknown.
         """
-        return await self._result(await self._bridge.propose(framed, STEP_TIMEOUT_S, term), wait)
+        propose = partial(self._bridge.propose, framed, STEP_TIMEOUT_S, term)
+        return await self._result(await self._bridge.preloading(framed, propose), wait)
 
     async def commit_records(
         self,
@@ -108,7 +109,10 @@ class StepDriver:
         sizes = [(topic.name, size) for topic, size, _ in parts]
         ticket = await self._intake.admit(sizes, STEP_TIMEOUT_S, by_job=True)
         try:
-            done = await ticket.propose(encode(), [count for _, _, count in parts], STEP_TIMEOUT_S, term)
+            framed, records = encode(), [count for _, _, count in parts]
+            done = await self._bridge.preloading(
+                framed, partial(ticket.propose, framed, records, STEP_TIMEOUT_S, term)
+            )
         finally:
             ticket.release()
         await self._result(done, wait)

@@ -58,7 +58,7 @@ def test_any_budget_holes_and_archived_chunks_give_the_records_of_a_plain_pass(s
                 if draw.random() < 0.2:
                     cursor.end_step()
         except NotLoadedError as miss:
-            cached = {miss.chunk: source(replica.store, objects)(miss.chunk)}
+            cached = {miss.missing: source(replica.store, objects)(miss.missing)}
     assert cursor.done
     assert found == expected
 

@@ -213,7 +213,7 @@ def take_up(
                     columns = cache.at(reader, topic_id, partition, offset)
                     effort.claims -= _BATCH_CLAIMS + columns.size // _BYTES_PER_CLAIM
                 except NotLoadedError as miss:
-                    columns, cold_below = None, miss.chunk.next_offset
+                    columns, cold_below = None, miss.missing.next_offset
             if columns is not None:
                 queue_ids[offset] = flow.meet(columns, offset)
             elif is_gathering:

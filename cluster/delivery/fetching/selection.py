@@ -45,7 +45,7 @@ class Selection:
                     if state := partitions.read_state(reader, *flow.key):
                         flow.learn_keys(partial(self._draft.cache.at, reader, *flow.key), state.start_offset)
                 except NotLoadedError as miss:
-                    self._group.queue_event(Cold(flow, miss.chunk))
+                    self._group.queue_event(Cold(flow, miss.missing))
                     waiting.add(flow.key)
         if not waiting:
             return flows
@@ -76,7 +76,7 @@ class Selection:
                     draft.reserve(it.flow, it.flow.pick_failed(fetch, it.offset))
                     search.add(holder, it, draft.now, self._stamp_us)
             except NotLoadedError as miss:
-                self._group.queue_event(Cold(it.flow, miss.chunk))
+                self._group.queue_event(Cold(it.flow, miss.missing))
             except DamagedRowError:
                 if draft.is_empty:
                     raise
@@ -162,7 +162,7 @@ class Selection:
                     if not self._lease_retry(fetch, rivals):
                         break
             except NotLoadedError as miss:
-                self._group.queue_event(Cold(flow, miss.chunk))
+                self._group.queue_event(Cold(flow, miss.missing))
             except DamagedRowError:
                 if draft.is_empty:
                     raise
@@ -192,7 +192,7 @@ class Selection:
                     withheld = self._withhold(flows[at])
                     self._lease_from(fetch)
             except NotLoadedError as miss:
-                self._group.queue_event(Cold(flows[at], miss.chunk))
+                self._group.queue_event(Cold(flows[at], miss.missing))
             except DamagedRowError:
                 if draft.is_empty:
                     raise

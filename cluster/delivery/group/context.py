@@ -20,13 +20,13 @@ from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.conditions.budget import Budget
 from holdfast.errors import HoldfastError
-from holdfast.storage.batch_rows import ChunkRow
+from holdfast.storage.archive import Missing
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
-#: This function fetches an archived chunk, and calls back when the read can be retried. It returns the error
+#: This function loads what a read lacks, and calls back when the read can be retried. It returns the error
 #: of a recent fetch, if there is one.
-RequestChunk = Callable[[ChunkRow, Callable[[], None]], HoldfastError | None]
+RequestLoad = Callable[[Missing, Callable[[], None]], HoldfastError | None]
 
 
 class Kind(Enum):
@@ -124,7 +124,7 @@ class GroupContext:
     looks_at: float = 0.0
     shared_limits: dict[str, SharedLimits] = field(default_factory=dict)
     budget: Callable[[], Budget] = Budget
-    request_chunk: RequestChunk = lambda _chunk, _wake: None
+    request_load: RequestLoad = lambda _chunk, _wake: None
 
     def next_look(self, now: float, pause: float) -> float:
         """Reserve a group's next time to read ahead: ``pause`` seconds after the last reserved one."""

@@ -14,7 +14,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.common.log_limit import LogLimit
 from holdfast.errors import HoldfastError
-from holdfast.storage.batch_rows import ChunkRow
+from holdfast.storage.archive import Missing
 from holdfast.v1 import bus_pb2
 
 
@@ -205,14 +205,14 @@ class Notifications:
             self._state.members.sessions.values() if partition is None else self._state.sessions_of(partition)
         )
 
-    def wake_after_fetch(self, chunk: ChunkRow, now: float) -> HoldfastError | None:
-        """Have an archived chunk fetched, then wake the members. Warn them of a failure, and return it."""
-        error = self._state.context.request_chunk(chunk, self._end_fetch)
+    def wake_after_fetch(self, missing: Missing, now: float) -> HoldfastError | None:
+        """Have what a read lacks loaded, then wake the members. Warn them of a failure, and return it."""
+        error = self._state.context.request_load(missing, self._end_fetch)
         self.is_fetching |= error is None
         self.fetch_error = error or self.fetch_error
-        topic = self._state.topics.get(chunk.topic_id)
+        topic = self._state.topics.get(missing.topic_id)
         if error is not None and topic is not None and self._archive_warnings.allows(now):
-            text = f"topic {topic.name!r} partition {chunk.partition} waits for the archive: {error}"
+            text = f"topic {topic.name!r} partition {missing.partition} waits for the archive: {error}"
             self._state.warn_members(bus_pb2.Notice(reason="ARCHIVE_UNREADABLE", text=text))
         return error
 

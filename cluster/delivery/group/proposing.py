@@ -220,7 +220,7 @@ class Proposing:
         self._state.rebalance_due = True
         self._backoff.reset()
         self._backoff.begin(now)
-        if (error := self._notifications.wake_after_fetch(miss.chunk, now)) is not None:
+        if (error := self._notifications.wake_after_fetch(miss.missing, now)) is not None:
             for member in list(self._state.members.sessions):
                 self._admission.refuse(member, error.copy())
 
@@ -264,7 +264,7 @@ class Proposing:
                     state.context.damaged(damage)
                     raise
                 except NotLoadedError as miss:
-                    self._notifications.wake_after_fetch(miss.chunk, now)
+                    self._notifications.wake_after_fetch(miss.missing, now)
                     raise
 
             it = self._settling.collect(now, fence, state.rebalance.moving, make_letter, row)

@@ -364,7 +364,7 @@ class Sending:
             elif isinstance(event, Cold) and flow.topic not in fetching:
                 # One request per topic suffices, because the cache prefetches the topic's other chunks if it
                 # has room. But if this chunk is damaged and will never arrive, request another chunk too.
-                error = self._notifications.wake_after_fetch(event.chunk, now)
+                error = self._notifications.wake_after_fetch(event.missing, now)
                 if error is None or error.retriable:
                     fetching.add(flow.topic)
             # A deleted partition needs nothing here: the change of its topic causes a reload.

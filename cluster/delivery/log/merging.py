@@ -26,6 +26,7 @@ from holdfast.errors import HoldfastError
 from holdfast.storage import partitions, topics
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import IndexRow
+from holdfast.storage.cold import ColdRead
 from holdfast.storage.port import Reader
 
 _UNLIMITED = 1 << 62
@@ -85,6 +86,8 @@ class MergedLog:
     def __init__(self, window: TimeWindow | None, *, joins: bool = False, with_blanks: bool = False) -> None:
         self._joins, self._with_blanks = joins, with_blanks
         self._window = window
+        #: After a cold batch, the steps check each batch before they choose it. Warm merges save that time.
+        self._is_cold = False
         #: This heap holds the next batch of each span that has batches left.
         self._heads: list[tuple[tuple[int, int, int], IndexRow, Span]] = []
 
@@ -112,8 +115,18 @@ class MergedLog:
             UnknownTopicError: a topic was deleted.
             OffsetOutOfRangeError: retention has overtaken a span.
             DamagedRowError: a batch or an index row is damaged.
-            NotLoadedError: the next batch is archived and not cached.
+            NotLoadedError: the next batch is cold or archived, and not in memory.
         """
+        if not self._is_cold:
+            try:
+                return self._step(reader, max_bytes, max_rows)
+            except NotLoadedError as miss:
+                if not isinstance(miss.missing, ColdRead):
+                    raise
+                self._is_cold = True
+        return self._step(reader, max_bytes, max_rows)
+
+    def _step(self, reader: Reader, max_bytes: int, max_rows: int) -> MergedStep:
         heads, window = self._heads.copy(), self._window
         reader = fetching_within(reader, window)
         scans: dict[Span, Iterator[IndexRow]] = {}
@@ -124,6 +137,8 @@ class MergedLog:
             end = row.base_offset + row.count
             try:
                 if window is None or may_lie_in(window, row):
+                    if self._is_cold and row.length and row.chunk is None:
+                        partitions.load_batch(reader, row)
                     max_bytes -= size_with_blanks(row) if self._with_blanks else size_when_read(reader, row)
                     if (max_bytes < 0 or row.is_gap) and stops:
                         break

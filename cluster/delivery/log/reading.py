@@ -87,7 +87,7 @@ def read_step(
     Raises:
         DamagedRowError: the batch at ``offset`` is damaged. Batches before a
             damaged one are still given; the next step raises.
-        NotLoadedError: the batch at ``offset`` is archived and not cached.
+        NotLoadedError: the batch at ``offset`` is cold or archived, and not in memory.
     """
     state = partitions.read_state(reader, ref.topic_id, ref.partition)
     if state is None:
@@ -131,6 +131,10 @@ def read_step(
             if step.slices:
                 return step
             raise _damaged(ref, row.base_offset, error) from error
+        except NotLoadedError:
+            if step.next_offset > offset:
+                return step
+            raise
         item = Slice(row, first, last, data)
         if joins:
             item = join_following(

@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.settled import Settled
-from holdfast.storage.batch_rows import ChunkRow
+from holdfast.storage.archive import Missing
 from holdfast.v1 import bus_pb2
 
 
@@ -63,10 +63,10 @@ class Exhausted(NamedTuple):
 
 
 class Cold(NamedTuple):
-    """Reports that the flow's next record is in an archived chunk, which has to be fetched."""
+    """Reports that the flow's next record is cold or archived, and has to be loaded."""
 
     flow: FlowView
-    chunk: ChunkRow
+    missing: Missing
 
 
 FlowEvent = Cold | PauseChanged | Trimmed | Vanished | Exhausted

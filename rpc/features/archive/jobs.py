@@ -225,7 +225,7 @@ class Archiving(_ArchiveJob):
     async def _pack(self, topic: TopicRow) -> list[chunks.Packed]:
         now_us, packed = self.node.bridge.stamp_us(), []
         draft = await self._search(lambda r: ObjectDraft(r, topic, now_us, self.node[Archive].sizes))
-        while rows := await self._read(draft.next_chunk):
+        while rows := await self._search(draft.next_chunk):
             packed.append(await asyncio.to_thread(chunks.pack, rows))
         # Sort the chunks, so that a replay reads the object forwards and gains from a file system's
         # read-ahead.

@@ -77,5 +77,7 @@ class ObjectSearch:
             with node.store.read() as reader:
                 if not archive.is_current(reader, packed.chunk):
                     raise FailedPreconditionError(f"{packed.chunk} were trimmed or replaced meanwhile")
-                done = search.advance_through(archive.with_chunks(reader, lambda _: rows), rest)
+                done = search.advance_through(
+                    archive.with_chunks(archive.outline(reader), lambda _: rows), rest
+                )
             await asyncio.sleep(self._pace.rest_after(node.clock.monotonic() - began))

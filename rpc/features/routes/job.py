@@ -90,7 +90,7 @@ class Routing(Job):
         await asyncio.gather(*map(self._commit, steps))
         while router.damage:
             await node.bridge.repair(router.damage.pop(), STEP_TIMEOUT_S, needed=True)
-        self._is_fetching = router.request_chunks(lambda chunk: node.chunks.request(chunk, self.wake))
+        self._is_fetching = router.request_loads(lambda missing: node.loading.request(missing, self.wake))
         node.waiting_routes = router.waiting()
         for name, reason in node.waiting_routes.items():
             self._warn(name, "waits", reason)

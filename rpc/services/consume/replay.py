@@ -45,8 +45,7 @@ from holdfast.rpc.services.consume.merged_reading import MergedReading
 from holdfast.rpc.services.consume.replay_options import check_options
 from holdfast.rpc.services.consume.version_check import VersionCheck
 from holdfast.storage import partitions, topics
-from holdfast.storage.archive import NotLoadedError
-from holdfast.storage.batch_rows import ChunkRow
+from holdfast.storage.archive import Missing, NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -160,7 +159,7 @@ class ReplayService(Service):
                         lambda: self._next_message(reading, egress), self._settings.repair_wait
                     )
                     if reading.cold is not None:
-                        failure = self._node.chunks.request(reading.cold, watch.wake)
+                        failure = self._node.loading.request(reading.cold, watch.wake)
                         if failure is not None and message is None:
                             raise failure
                     if message is not None:
@@ -333,7 +332,7 @@ class _Reading:
         self.topic = topic
         self.records_read = 0
         #: The first archived chunk that the last ``read`` lacked.
-        self.cold: ChunkRow | None = None
+        self.cold: Missing | None = None
         self._starts: Lookups[PartitionRef, _Cursor] = Lookups()
         self._checks: Lookups[Reached, bool] = Lookups()
         self._request = request
@@ -408,7 +407,7 @@ class _Reading:
             try:
                 used, looked_at = self._read_partition(reader, cursor, room, rows, batches, response)
             except NotLoadedError as miss:
-                self.cold = self.cold or miss.chunk
+                self.cold = self.cold or miss.missing
                 continue
             except (DamagedRowError, GapError):
                 if not moved:

@@ -1,0 +1,166 @@
+"""Predicts the scattered rows that operations will read, so that a thread can load them first.
+
+An operation cannot stop halfway, and each cold row costs it a read of the disk. For example, an append with
+1,000 idempotency keys looks them up in 1,000 pages, and deletes up to 2,008 expired keys in as many others.
+A prediction affects only speed: the state machine reads what it needs in any case.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+
+from google.protobuf.message import DecodeError
+
+from holdfast.cluster.state.idempotency import purged_beside
+from holdfast.cluster.state.limits import StateLimits
+from holdfast.errors import HoldfastError
+from holdfast.storage import archive, delayed, idempotency, journal, partitions, topics
+from holdfast.storage.batch_rows import IndexRow
+from holdfast.storage.idempotency import DIGEST_BYTES
+from holdfast.storage.loading import load_all
+from holdfast.storage.port import FOR_DELETION, Reader, Table
+from holdfast.v1 import log_pb2
+
+#: Operations may read fewer keys than this without a check.
+_FEW = 8
+#: A check asks about one of this many rows. So the cold rows that it overlooks are about this few.
+_ONE_IN = 16
+#: Tables with fewer rows fill only a few pages.
+_SMALL_TABLE = 256
+_STEP_ROWS = StateLimits().step_rows
+#: These are the first bytes of the frequent operations, by which most entries need not be parsed.
+_APPEND, _TRANSACT, _SETTLE = (
+    op.SerializeToString()[:1]
+    for op in (log_pb2.Op(append={}), log_pb2.Op(transact={}), log_pb2.Op(settle={}))
+)
+#: The state machine reports damage and malformed operations when it meets them itself.
+_UNPREDICTABLE = (HoldfastError, DecodeError, struct.error)
+
+#: A prediction names rows before it reads them, so that a check can end there.
+_Rows = Iterator[tuple[Table, list[bytes]]]
+
+
+def may_scatter(heads: list[bytes]) -> bool:
+    """Tell cheaply whether serialised operations are worth a ``Footprint``."""
+    keyed = 0
+    for head in heads:
+        if head.startswith((_APPEND, _TRANSACT)):
+            keyed += len(head)
+        elif not head.startswith(_SETTLE):
+            return True
+    return keyed >= _FEW * DIGEST_BYTES
+
+
+class Footprint:
+    """Holds serialised operations that will be applied together, at about the log time ``now_us``.
+
+    Attributes:
+        expires_keys: the operations delete many of the oldest idempotency keys, if these have expired.
+    """
+
+    def __init__(self, r: Reader, heads: list[bytes], now_us: int) -> None:
+        self._now_us = now_us
+        self._keys: list[bytes] = []
+        self._names: list[tuple[int, str]] = []
+        self._expiring = 0
+        self._others: list[log_pb2.Op] = []
+        with suppress(*_UNPREDICTABLE):
+            has_keys = r.count(Table.MARKS) + r.count(Table.DELAYED_NAMES) >= _SMALL_TABLE
+            for head in heads:
+                if not head.startswith(_SETTLE if has_keys else (_SETTLE, _APPEND, _TRANSACT)):
+                    op = log_pb2.Op.FromString(head)
+                    self._add(op.audited.op if op.HasField("audited") else op)
+        self.expires_keys = self._expiring >= purged_beside(_FEW)
+
+    def is_cached(self, r: Reader) -> bool:
+        """Tell from a sample whether the rows are in memory."""
+        with suppress(*_UNPREDICTABLE):
+            for table, keys in self._rows(r):
+                if not all(r.is_cached(table, key, 0, FOR_DELETION) for key in keys[::_ONE_IN]):
+                    return False
+        return True
+
+    def load(self, r: Reader) -> None:
+        """Wait until the rows are in memory."""
+        with suppress(*_UNPREDICTABLE):
+            for table, keys in self._rows(r):
+                load_all(r, table, [(key, 0, FOR_DELETION) for key in sorted(keys)])
+
+    def _add(self, op: log_pb2.Op) -> None:
+        kind = op.WhichOneof("op")
+        if kind == "append":
+            self._add_append(op.append)
+        elif kind == "transact":
+            for append in op.transact.appends:
+                self._add_append(append)
+            self._add_keys(idempotency.TRANSACTIONS, op.transact.transaction_id)
+            self._names += [(each.topic_id, each.name) for each in op.transact.delays]
+        elif kind == "expire_marks":
+            self._expiring += _STEP_ROWS
+        elif kind == "fire":
+            self._names += [(op.fire.append.topic_id, each.name) for each in op.fire.delayed]
+        else:
+            self._names += [(op.erase_step.topic_id, each.name) for each in op.erase_step.delayed]
+            self._others.append(op)
+
+    def _add_append(self, op: log_pb2.AppendOp) -> None:
+        self._add_keys(op.topic_id, b"".join([batch.marks for batch in op.batches]))
+
+    def _add_keys(self, topic_id: int, digests: bytes) -> None:
+        if digests:
+            self._keys += idempotency.keys_of(topic_id, digests)
+            self._expiring += purged_beside(len(digests) // DIGEST_BYTES)
+
+    def _rows(self, r: Reader) -> _Rows:
+        r = archive.outline(r)
+        if self.expires_keys:
+            yield Table.MARKS, self._keys
+            yield Table.MARKS, idempotency.expired_keys(r, self._now_us, self._expiring)
+        if len(self._names) >= _FEW:
+            yield Table.DELAYED_NAMES, [delayed.name_key(*name) for name in self._names]
+            yield Table.DELAYED, delayed.record_keys(r, self._names)
+        for op in self._others:
+            yield from _removed_batches(r, op)
+
+
+def _removed_batches(r: Reader, op: log_pb2.Op) -> _Rows:
+    """Name the rows of the batches that an operation deletes, archives or rewrites."""
+    if op.HasField("trim"):
+        yield from _oldest(r, op.trim.topic_id, op.trim.partition, _STEP_ROWS, op.trim.before_offset)
+    elif op.HasField("delete_topic") and (topic := topics.find(r, op.delete_topic.name)) is not None:
+        left = _STEP_ROWS
+        for _, partition, state in partitions.scan_states(r, topic.id):
+            if left > 0 and (records := state.next_offset - state.start_offset):
+                yield from _oldest(r, topic.id, partition, _STEP_ROWS, state.next_offset)
+                left -= max(records, _ONE_IN)
+    for each in op.store_chunks.chunks:
+        chunk = archive.decode_chunk(each.row)
+        yield from _run(
+            r, chunk.topic_id, chunk.partition, chunk.base_offset, chunk.next_offset, chunk.batches
+        )
+    rewrite = op.rewrite if op.HasField("rewrite") else op.erase_step.rewrite
+    if batches := [batch for partition in rewrite.partitions for batch in partition.batches]:
+        yield Table.INDEX, [batch.old_key for batch in batches]
+        yield from _references(
+            filter(None, (partitions.decode_row(it.old_key, it.old_row) for it in batches))
+        )
+
+
+def _oldest(r: Reader, topic_id: int, partition: int, batches: int, end: int) -> _Rows:
+    if (state := partitions.read_state(r, topic_id, partition)) is not None:
+        yield from _run(r, topic_id, partition, state.start_offset, end, batches)
+
+
+def _run(r: Reader, topic_id: int, partition: int, start: int, end: int, batches: int) -> _Rows:
+    # The previous step has usually left the first row in memory, so the check asks about a later one too.
+    for offset in (start, min(start + batches, end)):
+        yield Table.INDEX, [partitions.key_at(topic_id, partition, offset)]
+    yield from _references(partitions.batches_below(r, topic_id, partition, start, end, batches))
+
+
+def _references(rows: Iterable[IndexRow]) -> _Rows:
+    keys = [journal.row_key(row.log_index) for row in rows if row.log_index]
+    yield Table.REFS, keys
+    yield Table.WASTE, keys
