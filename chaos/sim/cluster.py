@@ -11,6 +11,7 @@ from functools import partial
 from typing import Protocol
 
 from holdfast.chaos.sim.bucket import FaultyBucket
+from holdfast.chaos.sim.cold_disk import ColdDisk
 from holdfast.chaos.sim.disk import PowerCut, SimStore
 from holdfast.chaos.sim.machine import LedgerMachine, record_op
 from holdfast.chaos.sim.network import SimNetwork, SimTransport, address_of, peer_address_of
@@ -270,6 +271,13 @@ class SimCluster:
 
     # -- nodes --------------------------------------------------------------------
 
+    def charge_reads(self, keep_s: float, stalled: Callable[[str], None]) -> None:
+        """Give each node a ``ColdDisk`` with these arguments, before it starts."""
+        for node in self.nodes.values():
+            disk = ColdDisk(self.world, node.clock, keep_s, stalled)
+            disk.wake = partial(setattr, node, "touched", True)
+            node.store.charge_reads(disk)
+
     def start(self, node_id: str) -> SimNode:
         """Start a node's process on what its store holds."""
         node = self.nodes[node_id]
@@ -302,6 +310,7 @@ class SimCluster:
                 watched=lambda: node.watched is not None and node.watched(),
                 events=lambda event: self._on_event(node, event),
                 cures=self.cures,
+                threads=node.store.cold,
             )
         except HoldfastError as error:
             # What it needs to start is damaged.
@@ -528,7 +537,11 @@ class SimCluster:
         node.clock.lag = 0.0
         node.touched = True
         try:
-            engine.turn(0.0)
+            if node.store.cold is None:
+                engine.turn(0.0)
+            else:
+                with node.store.cold.step("engine"):
+                    engine.turn(0.0)
         except PowerCut:
             self.crash(node.node_id)
         except HoldfastError as error:

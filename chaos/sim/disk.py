@@ -5,10 +5,11 @@ from __future__ import annotations
 import random
 from typing import Literal
 
+from holdfast.chaos.sim.cold_disk import ColdDisk, ColdView, ColdWriter
 from holdfast.chaos.sim.world import NodeClock
 from holdfast.errors import StorageError
-from holdfast.storage.memory_store import MemoryStore, _Rows, _View
-from holdfast.storage.port import Table
+from holdfast.storage.memory_store import MemoryStore, _Rows, _Tables, _View
+from holdfast.storage.port import Reader, Table
 
 #: What ``disk_free`` says when the disk is not full.
 EMPTY_DISK = 1 << 62
@@ -63,6 +64,7 @@ class SimStore(MemoryStore):
             of it, or all of it, is on the disk.
         failing: the next commit's fsync fails; whether it reached the disk is random.
         starting: commits take no time and succeed: what a node notes before it has met anybody.
+        cold: the page cache, or None if all reads are free.
     """
 
     def __init__(self, clock: NodeClock, rng: random.Random, *, lying: bool = False) -> None:
@@ -74,6 +76,19 @@ class SimStore(MemoryStore):
         self.power: Literal["on", "cut_before", "cut_after"] = "on"
         self.failing = False
         self.starting = False
+        self.cold: ColdDisk | None = None
+
+    def charge_reads(self, cold: ColdDisk) -> None:
+        """Let rows that are not in this cache cost time from now on."""
+        self._writer = writer = ColdWriter(self)
+        self.cold = writer.disk = cold
+
+    def _view(self, tables: _Tables) -> Reader:
+        if self.cold is None:
+            return super()._view(tables)
+        view = ColdView(tables)
+        view.disk = self.cold
+        return view
 
     def commit(self) -> None:
         if not self.dirty or self.starting:

@@ -12,6 +12,7 @@ from contextvars import Context, copy_context
 from typing import Any, NoReturn, TypeVar, TypeVarTuple, Unpack
 from weakref import WeakKeyDictionary
 
+from holdfast.chaos.sim.cold_disk import ColdDisk
 from holdfast.chaos.sim.world import Entry, NodeClock, World
 
 _T = TypeVar("_T")
@@ -210,6 +211,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         self.stopped = False
         #: On the list of loops with something to do.
         self.queued = False
+        #: If this is set, callbacks and threads pay for their reads.
+        self.disk: ColdDisk | None = None
         self._loops = loops
         self._world = loops.world
         self._source = f"timer {name}"
@@ -294,6 +297,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         self, executor: Executor | None, func: Callable[[Unpack[_Ts]], _T], *args: *_Ts
     ) -> asyncio.Future[_T]:
         """Inline: threads have no place in virtual time."""
+        if self.disk is not None:
+            return asyncio.wrap_future(self.disk.submit(func, *args), loop=self)
         future: asyncio.Future[_T] = self.create_future()
         try:
             future.set_result(func(*args))
@@ -322,7 +327,11 @@ class SimLoop(asyncio.AbstractEventLoop):
                     return
                 raise Spinning(f"{self.name} runs in circles at {self._world.now}: {handle!r}")
             try:
-                handle._context.run(handle._callback, *handle._args)
+                if self.disk is None:
+                    handle._context.run(handle._callback, *handle._args)
+                else:
+                    with self.disk.step("event loop", getattr(handle._callback, "__self__", handle)):
+                        handle._context.run(handle._callback, *handle._args)
             except Exception as error:  # noqa: BLE001  (reported)
                 self.call_exception_handler(
                     {"message": f"exception in {handle!r}", "exception": error, "handle": handle}

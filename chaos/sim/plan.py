@@ -77,6 +77,7 @@ LATEST_GUESTS: dict[str, float] = {
     "deadly": 0.15,
     "repairs": 0.25,
     "withdrawals": 0.25,
+    "cold": 0.3,
 }
 #: The feature level that a guest needs. In a run with an upgrade, the guest begins when the level has risen.
 GUEST_LEVELS: dict[str, int] = {
@@ -98,6 +99,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
     "site_switch": ("power", "power", "crash", "crash_all", "cut", "split"),
     "rollbacks": (),
     "copies": (),
+    "cold_data": (),
 }
 
 #: Clients draw more choices in each edition. A saved plan keeps its edition, and so repeats its run.

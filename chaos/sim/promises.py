@@ -19,6 +19,7 @@ PROMISES: dict[str, str] = {
     "stale-barrier": "A read barrier comes after all that was acknowledged before it was asked for.",
     "queue-bounded": "What waits in a broker for the log or a majority is within its bounds.",
     "leader-silent": "A leader gives its followers signs of life in time, however much it has to do.",
+    "disk-stall": "No step of an event loop or an engine waits long for the disk.",
     "node-halted": "A node halts for a fault of its own disk only.",
     "unhandled-error": "No error of ours ends in a loop's handler.",
     "history-unnamed": "A new cluster has its history id before it applies an operation.",
@@ -51,6 +52,8 @@ PROMISES: dict[str, str] = {
     # Around a switch of sites.
     "switch-stuck": "An interrupted switch ends with all votes in the new site.",
     "switch-loses-records": "After a switch, every broker has every acknowledged record once.",
+    # With cold data.
+    "cold-data-differs": "Cold records are read, and their space is freed, as if they were in memory.",
     # With an archive.
     "archive-unreadable": "The object of every committed chunk is in the store, and is intact.",
     "archive-stuck": "Records that are due are archived once the faults have ended.",

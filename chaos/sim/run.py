@@ -6,6 +6,7 @@ import gc
 import zlib
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import msgspec
 
@@ -15,6 +16,7 @@ from holdfast.chaos.checker.history import Fault, History, Leader, Publish, Repl
 from holdfast.chaos.checker.history import Outcome as CallOutcome
 from holdfast.chaos.sim.archiving import ArchiveWatch
 from holdfast.chaos.sim.cluster import Divergence, SimCluster, SimNode
+from holdfast.chaos.sim.cold_data import ColdData
 from holdfast.chaos.sim.compaction import read_twin
 from holdfast.chaos.sim.copies import Copies
 from holdfast.chaos.sim.erasers import erasures_have_finished, read_erasures
@@ -83,8 +85,11 @@ _UPGRADE_WAIT_S = 0.7
 _SPOILING = frozenset(("rot", "torn", "bad_snapshot", "foreign"))
 #: Passes over all rows within which damage must be gone: a node may need a new disk in between.
 _SCRUBS = 8
+#: With the guest `cold`, a page stays cached for one of these times, in seconds.
+_CACHED_S = (0.05, 0.2, 1.0)
 #: What plays the scenarios that plans name.
 _SCENARIOS: dict[str, type[Scenario]] = {
+    "cold_data": ColdData,
     "copies": Copies,
     "lost_disks": LostDisks,
     "restores": Restores,
@@ -180,6 +185,10 @@ class Run:
         self.timeline = Timeline(lambda: cluster.world.now)
         self.oracle = Oracle(cluster, self.history, self.timeline.note)
         self.violations: list[Violation] = []
+        if "cold" in plan.guests:
+            cluster.charge_reads(
+                cluster.world.stream("cache").choice(_CACHED_S), partial(self._violate, "disk-stall")
+            )
         self.front = Front(cluster, on_error=self._unhandled)
         self.front.audited = "gatekeepers" in plan.guests
         self.archive: ArchiveWatch | None = None

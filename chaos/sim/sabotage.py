@@ -25,6 +25,7 @@ from holdfast.chaos.sim import (
     access_bugs,
     archive_bugs,
     blame_bugs,
+    cold_bugs,
     compaction,
     copy_bugs,
     cut_bugs,
@@ -341,6 +342,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *promotion_bugs.PLANTED,
                 *archive_bugs.PLANTED,
                 *copy_bugs.PLANTED,
+                *cold_bugs.PLANTED,
             )
         ),
     )

@@ -133,6 +133,7 @@ class NodeProcess:
         self.node = node
         self.address = address_of(node.node_id)
         self.loop = loop = front.loops.loop(node.node_id, node.clock)
+        loop.disk = node.store.cold
         self.bridge = EngineBridge(loop, node.clock, node.progress or _START)
         node.sink = _Sink(self.bridge, loop, front)
         node.watched = self.bridge.watched

@@ -1,0 +1,231 @@
+"""A scenario in which many records leave the brokers' memory, and are then read or removed in every way."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+
+from holdfast import GroupDefinition, Nack
+from holdfast.chaos.sim.cluster import SimNode
+from holdfast.chaos.sim.replicas import differing_rows
+from holdfast.chaos.sim.restores import Restores
+from holdfast.client.client import Client
+from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.storage import journal, topics
+from holdfast.storage.port import Table
+
+#: Each record has a log entry of its own, so one step that read them all would wait twice too long.
+_RECORDS, _KEYS = 120, 60
+_VALUES = [b"%03d" % number for number in range(_RECORDS)]
+_IDEMPOTENCY_KEYS = 400
+_TOPIC = "old"
+_LONG_AGO = datetime(2001, 1, 1, tzinfo=UTC)
+#: Brokers keep little of the log, apart from what a follower lacks, and none of it in their own memory.
+_SETTINGS = EngineSettings(keep_entries=4, cache_bytes=200)
+#: Background work ends within this many seconds.
+_WORK_S = 30.0
+
+
+class ColdData(Restores):
+    """Plays some ``READERS`` and one of the ``REMOVERS``, each after the caches were emptied."""
+
+    def execute(self) -> None:
+        """Draw the steps from the seed."""
+        rng = self.cluster.world.stream("cold-data")
+        self.play([*rng.sample(list(READERS), 4), rng.choice(list(REMOVERS))])
+
+    def play(self, steps: Iterable[str]) -> None:
+        """Fill the topic, and run the steps with these names."""
+        cluster = self.cluster
+        cluster.settings = replace(_SETTINGS, max_level=self.plan.level)
+        cluster.charge_reads(_WORK_S, partial(self.violate, "disk-stall"))
+        self.found()
+        self._operate(self.front.endpoints, partial(self.fill, topic=_TOPIC))
+        for name in steps:
+            self.timeline.note("step", name)
+            self.evict()
+            self._operate(self.front.endpoints, partial((READERS | REMOVERS)[name], self))
+        if not cluster.run_until(lambda: not any(map(_keeps_unused_entries, cluster.members)), _WORK_S):
+            self.violate("cold-data-differs", "a broker keeps log entries that nothing refers to")
+        cluster.settle()
+        for difference in differing_rows(cluster):
+            self.violate("state-rows", difference)
+
+    async def fill(self, bus: Client, topic: str) -> None:
+        await bus.create_topic(topic, partitions=1 + self.plan.seed % 2)
+        for number, value in enumerate(_VALUES):
+            await bus.publish(topic, value, key=f"k{number % _KEYS}")
+
+    def evict(self) -> None:
+        for node in self.cluster.nodes.values():
+            assert node.store.cold is not None
+            node.store.cold.evict()
+
+    def expect(self, found: Iterable[object], wanted: Iterable[object] = _VALUES) -> None:
+        """Compare values in any order."""
+        if (got := sorted(map(repr, found))) != (due := sorted(map(repr, wanted))):
+            self.violate("cold-data-differs", f"{len(got)} values instead of {len(due)}: {got[:5]}")
+
+    async def until(self, condition: Callable[[SimNode], bool]) -> None:
+        """Wait until a condition holds for all brokers."""
+        for _ in range(int(10 * _WORK_S)):
+            if all(map(condition, self.cluster.members)):
+                return
+            await asyncio.sleep(0.1)
+        self.violate("cold-data-differs", f"the brokers have not finished within {_WORK_S:g} s")
+
+
+def _keeps_unused_entries(node: SimNode) -> bool:
+    base = journal.row_key(journal.read_meta(node.store.writer()).base_index)
+    return bool(
+        {key for key in node.store.keys(Table.JOURNAL) if key <= base} - {*node.store.keys(Table.REFS)}
+    )
+
+
+async def _values(bus: Client, topic: str | list[str] = _TOPIC) -> list[object]:
+    return [record.value async for record in bus.replay(topic)]
+
+
+async def _replays(run: ColdData, bus: Client) -> None:
+    for values in await asyncio.gather(*(_values(bus) for _ in range(5))):
+        run.expect(values)
+
+
+async def _merged_replay(run: ColdData, bus: Client) -> None:
+    await bus.create_topic("empty")
+    run.expect(await _values(bus, [_TOPIC, "empty"]))
+
+
+async def _table(run: ColdData, bus: Client) -> None:
+    async with bus.table(_TOPIC) as table:
+        run.expect(table.values(), _VALUES[-_KEYS:])
+
+
+async def _search(run: ColdData, bus: Client) -> None:
+    run.expect([len(await bus.find_records(_TOPIC, key="k7", start=_LONG_AGO))], [_RECORDS // _KEYS])
+
+
+async def _group(definition: GroupDefinition, run: ColdData, bus: Client) -> None:
+    name, found = f"group{len(await bus.groups())}", list[object]()
+    await bus.create_group(name, definition)
+    while len(found) < _RECORDS and (records := await bus.receive(name, max_records=_RECORDS, wait=5)):
+        found += [each.record.value for each in records]
+        await bus.settle(acks=[record.token for record in records])
+    run.expect(found)
+
+
+async def _redrive(run: ColdData, bus: Client) -> None:
+    await run.fill(bus, "failing")
+    await bus.create_topic("dead")
+    await bus.create_group(
+        "failing", GroupDefinition(topics=["failing"], ordering="none", dead_letter="dead")
+    )
+    while records := await bus.receive("failing", max_records=1, wait=1):
+        await bus.settle(nacks=[Nack(records[0].token, kind="reject")])
+    run.evict()
+    await bus.redrive_dead_letters("dead")
+    run.expect(await _values(bus, "failing"), 2 * _VALUES)
+
+
+async def _route(run: ColdData, bus: Client) -> None:
+    await bus.create_topic("copies")
+    await bus.set_route("copies", _TOPIC, to="copies", where='key == "k7"', start="earliest")
+    await bus.wait_for_route("copies")
+    await bus.set_route("copies", _TOPIC, to="copies")
+    run.evict()
+    await bus.repair_route("copies", "earliest")
+    run.expect(await _values(bus, "copies"))
+    await bus.delete_route("copies")
+
+
+async def _keys(run: ColdData, bus: Client) -> None:
+    await bus.create_topic("keyed", idempotency_ttl="5s")
+    for first in (0, _IDEMPOTENCY_KEYS // 2):
+        keys = range(first, first + _IDEMPOTENCY_KEYS)
+        await asyncio.gather(*(bus.publish("keyed", b"%d" % key, idempotency_key=str(key)) for key in keys))
+        await asyncio.sleep(0.5)
+        run.evict()
+    run.expect(await _values(bus, "keyed"), (b"%d" % key for key in range(keys.stop)))
+    await run.until(lambda node: len(node.store.keys(Table.MARKS)) < _IDEMPOTENCY_KEYS // 2)
+
+
+async def _follower(run: ColdData, bus: Client, *, is_wiped: bool) -> None:
+    cluster, node = run.cluster, run.cluster.followers()[0]
+    if is_wiped:
+        cluster.world.at(cluster.world.now, partial(cluster.wipe, node.node_id))
+    else:
+        cluster.world.at(cluster.world.now, partial(cluster.crash, node.node_id))
+        await run.fill(bus, "missed")
+    await asyncio.sleep(0.5)
+    run.evict()
+    cluster.world.at(cluster.world.now, partial(cluster.start, node.node_id))
+    await run.until(lambda other: other.store.keys(Table.INDEX) == node.store.keys(Table.INDEX))
+
+
+async def _erase(run: ColdData, bus: Client) -> None:
+    await bus.erase([_TOPIC], [f"k{number}" for number in range(1, _KEYS)])
+    run.expect(await _values(bus), _VALUES[::_KEYS])
+
+
+async def _withdraw(run: ColdData, bus: Client) -> None:
+    preview = await bus.withdraw(
+        _TOPIC, start=_LONG_AGO, end=await bus.cut(), where='key != "k0"', dry_run=True
+    )
+    run.evict()
+    with tempfile.TemporaryDirectory() as folder:
+        await bus.apply_withdrawal(preview, save=Path(folder, "saved.ndjson"))
+    run.expect(await _values(bus), _VALUES[::_KEYS])
+
+
+async def _compact(run: ColdData, bus: Client) -> None:
+    await asyncio.sleep(2)
+    await bus.change_topic(_TOPIC, compact_after="1s")
+    await bus.compact_topic(_TOPIC)
+    run.expect(await _values(bus), _VALUES[-_KEYS:])
+
+
+async def _shrink(change: Callable[[Client], Awaitable[object]], run: ColdData, bus: Client) -> None:
+    topic = topics.find(run.cluster.members[0].store.writer(), _TOPIC)
+    assert topic is not None
+    prefix = topic.id.to_bytes(4)
+    await change(bus)
+    await run.until(lambda node: not any(key.startswith(prefix) for key in node.store.keys(Table.INDEX)))
+
+
+async def _archive(run: ColdData, bus: Client) -> None:
+    await bus.set_archive("/archive")
+    await _shrink(lambda bus: bus.change_topic(_TOPIC, archive_after="1s"), run, bus)
+    run.expect(await _values(bus))
+
+
+_Step = Callable[[ColdData, Client], Awaitable[None]]
+_OF_TOPIC = partial(GroupDefinition, topics=[_TOPIC])
+#: These steps leave the topic as it is.
+READERS: dict[str, _Step] = {
+    "replays": _replays,
+    "merged-replay": _merged_replay,
+    "table": _table,
+    "search": _search,
+    "group-by-key": partial(_group, _OF_TOPIC(ordering="key")),
+    "group-by-partition": partial(_group, _OF_TOPIC(ordering="partition")),
+    "group-unordered": partial(_group, _OF_TOPIC(ordering="none", start=_LONG_AGO)),
+    "group-of-tenants": partial(_group, _OF_TOPIC(ordering="key", fair_by="key", where='key != ""')),
+    "redrive": _redrive,
+    "route": _route,
+    "idempotency-keys": _keys,
+    "catch-up": partial(_follower, is_wiped=False),
+    "full-copy": partial(_follower, is_wiped=True),
+}
+REMOVERS: dict[str, _Step] = {
+    "erase": _erase,
+    "withdraw": _withdraw,
+    "compact": _compact,
+    "archive": _archive,
+    "retention": partial(_shrink, lambda bus: bus.change_topic(_TOPIC, retention="1s")),
+    "delete": partial(_shrink, lambda bus: bus.delete_topic(_TOPIC)),
+}

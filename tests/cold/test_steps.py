@@ -1,0 +1,69 @@
+"""Every way of reading or removing cold records works, and no step of a broker waits long for the disk."""
+
+import pytest
+
+from holdfast.chaos.sim.cold_data import READERS, REMOVERS, ColdData
+from holdfast.chaos.sim.cold_disk import ColdView
+from holdfast.chaos.sim.disk import EMPTY_DISK
+from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.sabotage import NONE
+from holdfast.cluster.levels import LATEST
+from holdfast.cluster.raft.disk_reads import DiskReads
+from holdfast.storage import journal
+
+pytestmark = pytest.mark.slow
+STEPS = [*READERS, *REMOVERS]
+
+
+def play(step, seed=2):
+    run = ColdData(Plan(seed, 3, 0, 0, (), level=LATEST, scenario="cold_data"), NONE)
+    try:
+        run.play([step])
+    finally:
+        run.front.close()
+    return run.violations
+
+
+@pytest.mark.parametrize("step", STEPS)
+def test_no_step_waits_long_for_the_disk(step):
+    assert play(step) == []
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("step", STEPS)
+def test_each_step_stalls_a_broker_that_takes_all_rows_for_cached(step, monkeypatch):
+    begin = DiskReads.__init__
+    monkeypatch.setattr(DiskReads, "__init__", lambda self, store, _, wake: begin(self, store, None, wake))
+    monkeypatch.setattr(ColdView, "is_cached", lambda *_: True)
+    monkeypatch.setattr(ColdView, "cached_rows", lambda self, table, start, rows: rows)
+    assert {each.promise for each in play(step)} == {"disk-stall"}
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        "merged-replay",
+        "retention",
+        *(pytest.param(it, marks=pytest.mark.release) for it in ("group-by-key", "catch-up")),
+    ],
+)
+def test_a_step_ends_even_if_the_kernel_calls_every_row_cold(step, monkeypatch):
+    monkeypatch.setattr(ColdView, "is_cached", lambda *_: False)
+    assert play(step) == []
+
+
+def test_a_full_disk_still_deletes_cold_entries(monkeypatch):
+    def delete_dropped(self):
+        # Each disk fills up just when its broker has listed the entries.
+        if len(journal.dropped(self._store.writer(), 100)) == 100:
+            self._store.disk_free = 0
+            full.add(self)
+        stock(self)
+        if not journal.has_dropped(self._store.writer()):
+            self._store.disk_free = EMPTY_DISK
+
+    stock, full = DiskReads.delete_dropped, set()
+    monkeypatch.setattr(DiskReads, "delete_dropped", delete_dropped)
+    monkeypatch.setattr("holdfast.cluster.raft.disk_reads._DELETIONS", 1)
+    assert play("delete") == []
+    assert len(full) == 3
