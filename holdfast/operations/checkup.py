@@ -25,7 +25,7 @@ from holdfast.common.feature_levels import ARCHIVE, REPLAYS
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
 from holdfast.operations.archive import of_archive
-from holdfast.operations.disks import Space, of_slow_leader, of_space, space_of
+from holdfast.operations.disks import Space, of_disk_speed, of_slow_leader, of_space, space_of
 from holdfast.operations.doubled_routes import needs_topics, of_doubled
 from holdfast.operations.findings import Expiry, Finding
 from holdfast.operations.outboxes import of_outboxes
@@ -107,6 +107,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     found += islice(findings.of_last_tokens(tokens, expiry, now), limit)
     found += of_space(health, activity, space)
     found += [
+        *of_disk_speed(health, activity, now),
         *of_slow_leader(health),
         *islice(filter(None, map(_outage, diagnoses.values())), 2 * limit),
         *of_sites(health),

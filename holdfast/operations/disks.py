@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 
 from holdfast import Activity, ClusterHealth
 from holdfast.operations.findings import FULL_SHARE, Finding
@@ -11,6 +12,11 @@ from holdfast.text.sizes import human_bytes
 
 _SLOW_FLUSH_SECONDS = 0.05
 _SLOW_FLUSH_FACTOR = 5
+_SLOW_COMMIT_SECONDS = 0.5
+#: The scrub is one thread, so it cannot reach this mean number of waiting threads on any disk.
+_WAITING_READERS = 1.5
+#: Storing a log entry usually takes less than a millisecond of processor time for each megabyte.
+_SLOW_WRITE_SECONDS = 0.01
 #: The alert ``HoldfastStorageNearlyFull`` has the same limit.
 _LOW_DISK_BYTES = 5e9
 _FULL_SECONDS = 24 * 3600
@@ -80,3 +86,52 @@ def of_slow_leader(health: ClusterHealth) -> Iterator[Finding]:
         title = f"The leader {health.leader_id} has a slow disk: a flush takes {duration(slow, fine=True)}"
         advice = f"Let {best.node_id} lead, which needs {duration(best.flush_seconds, fine=True)}."
         yield Finding("slow_leader", "warn", title, advice, command=command("cluster lead", best.node_id))
+
+
+def of_disk_speed(health: ClusterHealth, activity: Activity, now: datetime) -> Iterator[Finding]:
+    """Yield the findings about slow reads and slow free lists, and about slow commits with their causes."""
+    reading = _readings_from(activity, "slow_reads", _WAITING_READERS)
+    fragmented = _readings_from(activity, "slow_free_list", _SLOW_WRITE_SECONDS)
+    flushes = {it.node_id: it.info.flush_seconds for it in health.brokers if it.info}
+    for node, threads in reading.items():
+        title = f"Broker {node} waits for reads from its disk, {threads:.1f} at a time"
+        flush = f"A flush (fsync) takes {duration(flushes[node], fine=True)}. " if flushes.get(node) else ""
+        advice = (
+            f"{flush}The broker reads data that is not in its memory, as during a replay of old records. "
+            "If this goes on, give the broker more memory, or a disk with more IOPS and throughput."
+        )
+        yield Finding("slow_reads", "warn", title, advice)
+    for node, seconds in fragmented.items():
+        title = (
+            f"Broker {node} has a slow free list: storing a large batch takes {duration(seconds, fine=True)}"
+        )
+        advice = (
+            "Removed records have left many small holes in its data file. Stop the broker, vacuum its data "
+            "directory, and start it again. Vacuum only one broker at a time."
+        )
+        yield Finding("slow_free_list", "warn", title, advice, command=command("vacuum", data_dir="DIR"))
+    causes = {
+        "flushes (fsync) are slow": [node for node, it in flushes.items() if it >= _SLOW_FLUSH_SECONDS],
+        "reads queue up": list(reading),
+        "the free list is slow": list(fragmented),
+    }
+    yield from _of_slow_commits(activity, now, causes)
+
+
+def _readings_from(activity: Activity, name: str, limit: float) -> dict[str, float]:
+    return {
+        node: value for node, kind, _, value in sorted(activity.readings) if kind == name and value >= limit
+    }
+
+
+def _of_slow_commits(activity: Activity, now: datetime, causes: dict[str, list[str]]) -> Iterator[Finding]:
+    times = [
+        it.commit_p99 for it in activity.samples if it.commit_p99 and now - it.time < timedelta(minutes=5)
+    ]
+    # A single slow sample, as during an election, is not worth reporting.
+    if len(slow := [it for it in times if it > _SLOW_COMMIT_SECONDS]) >= 3:
+        title = f"Writes are slow: a commit takes up to {duration(max(slow), fine=True)}"
+        advice = "Move other work off the brokers' disks and processors, and check the network between them."
+        if known := [f"{cause} on {', '.join(nodes)}" for cause, nodes in causes.items() if nodes]:
+            advice = f"The brokers report that {', and that '.join(known)}. {advice}"
+        yield Finding("slow_commits", "warn", title, advice, command=command("cluster status"))

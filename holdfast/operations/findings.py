@@ -33,7 +33,6 @@ from holdfast.text.sizes import counted
 BEHIND_SECONDS = 60
 FULL_SHARE = 0.8
 _BEHIND_ENTRIES = 10_000
-_SLOW_COMMIT_SECONDS = 0.5
 EXPIRY = timedelta(days=14)
 _ELECTIONS_PER_HOUR = 4
 
@@ -111,7 +110,7 @@ def of_last_tokens(tokens: Iterable[TokenInfo], first: Expiry | None, now: datet
 def of_cluster(
     health: ClusterHealth, activity: Activity, expiry: Expiry | None, now: datetime
 ) -> Iterator[Finding]:
-    """Yield the findings about brokers, slow commits and credentials."""
+    """Yield the findings about brokers, elections and credentials."""
     status = command("cluster status")
     if health.problem:
         title = (
@@ -136,14 +135,6 @@ def of_cluster(
             "Unless you are restarting brokers, check their disks, their load and the network between them."
         )
         yield Finding("elections", "warn", f"There were {recent} elections in the last hour", advice)
-    times = [
-        it.commit_p99 for it in activity.samples if it.commit_p99 and now - it.time < timedelta(minutes=5)
-    ]
-    # A single slow sample, as during an election, is not worth reporting.
-    if len(slow := [it for it in times if it > _SLOW_COMMIT_SECONDS]) >= 3:
-        title = f"Writes are slow: a commit takes up to {duration(max(slow), fine=True)}"
-        advice = "Move other work off the brokers' disks and processors, and check the network between them."
-        yield Finding("slow_commits", "warn", title, advice, command=status)
     yield from _of_expiry(expiry, now)
 
 

@@ -68,6 +68,7 @@ from holdfast.storage.damage import START_OVER
 from holdfast.storage.identity import open_store
 from holdfast.storage.origin import mark_original
 from holdfast.storage.port import Store
+from holdfast.storage.waits import Waits
 from holdfast.text.shell import command
 
 if TYPE_CHECKING:
@@ -448,7 +449,9 @@ class Broker:
                     ),
                     stamp_us=bridge.stamp_us,
                     shedder=node.intake.shedder,
-                    complete=partial(self._complete_gauges, services, ExpiringTokens(store, self._clock)),
+                    complete=partial(
+                        self._complete_gauges, services, ExpiringTokens(store, self._clock), store.waits
+                    ),
                 ),
                 partial(missing, store),
             )
@@ -460,7 +463,7 @@ class Broker:
         services.leader_jobs.start()
         own = self._certificates
         services[ActivityService].start(
-            None if own is None else lambda: own.expires_at, partial(self._readings, services)
+            None if own is None else lambda: own.expires_at, partial(self._readings, services), store.waits
         )
         rate = self.settings.maintenance.scrub_mib_per_s * MIB
         self._scrubbing = Scrubbing(store, bridge, self._clock, rate=rate, emit=events)
@@ -484,7 +487,7 @@ class Broker:
                 yield "client_certificate", identity, seconds
 
     def _complete_gauges(
-        self, services: NodeServices, tokens: ExpiringTokens, gauges: BrokerGauges
+        self, services: NodeServices, tokens: ExpiringTokens, waits: Waits, gauges: BrokerGauges
     ) -> BrokerGauges:
         """Add the values that only the running services know. This runs on the thread of a scrape."""
         node, activity = services.node, services[ActivityService]
@@ -501,6 +504,10 @@ class Broker:
             status_waiting=len(node.leader_waits),
             spent_turns=node.pacer.spent_turns,
             stalls=0 if self._watchdog is None else self._watchdog.stalls,
+            read_wait_s=waits.read_s,
+            reads=waits.reads,
+            large_write_s=waits.large_write_s,
+            large_writes=waits.large_writes,
             waiting_routes=node.waiting_routes,
             repairs=node.count_repairs(),
             waiting_erasures=len(node.waiting_erasures),

@@ -150,6 +150,10 @@ class BrokerGauges:
     status_waiting: int = 0
     spent_turns: int = 0
     stalls: int = 0
+    read_wait_s: float = 0.0
+    reads: int = 0
+    large_write_s: float = 0.0
+    large_writes: int = 0
     routes: tuple[routes_pb2.Route, ...] = ()
     waiting_routes: Collection[str] = ()
     named_replays: tuple[replays_pb2.NamedReplay, ...] = ()
@@ -348,6 +352,38 @@ GAUGES = (
         "By",
         "Free bytes on the file system of this broker's data directory",
         lambda g: g.disk_free_bytes,
+    ),
+    Gauge(
+        "holdfast.storage.read_wait",
+        "s",
+        "Time that this broker's threads have waited for stored data that was not in memory",
+        (),
+        lambda g: (((), g.read_wait_s),),
+        counts=True,
+    ),
+    Gauge(
+        "holdfast.storage.cold_reads",
+        "{read}",
+        "Number of waits for stored data that was not in memory",
+        (),
+        lambda g: (((), g.reads),),
+        counts=True,
+    ),
+    Gauge(
+        "holdfast.storage.large_write_cpu",
+        "s",
+        "Processor time for storing log entries above 64 KiB, which rises if the data file is fragmented",
+        (),
+        lambda g: (((), g.large_write_s),),
+        counts=True,
+    ),
+    Gauge(
+        "holdfast.storage.large_writes",
+        "{entry}",
+        "Log entries above 64 KiB that this broker has stored",
+        (),
+        lambda g: (((), g.large_writes),),
+        counts=True,
     ),
     _one(
         "holdfast.storage.writable",

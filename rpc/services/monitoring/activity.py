@@ -20,6 +20,7 @@ from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.service import page_limit
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
+from holdfast.rpc.services.monitoring.disk_waits import DiskWaits
 from holdfast.rpc.services.monitoring.group_history import GroupHistory
 from holdfast.rpc.services.monitoring.outbox_reports import OutboxReports
 from holdfast.rpc.services.monitoring.readings import Reading, Readings
@@ -32,6 +33,7 @@ from holdfast.rpc.services.monitoring.scans import (
     scan_route_targets,
     scan_topics,
 )
+from holdfast.storage.waits import Waits
 from holdfast.v1 import monitoring_pb2 as pb
 
 logger = logging.getLogger(__name__)
@@ -61,6 +63,7 @@ class ActivityService(Service):
         self._refused = RefusedPublishes(node)
         self._sources: tuple[Callable[[], Iterable[Reading]], ...] = ()
         self._commits = CommitTimes(node.clock)
+        self._disk = DiskWaits(Waits())
         self._samples: deque[pb.ActivitySample] = deque(maxlen=MAX_SAMPLES)
         self._group_history = GroupHistory(MAX_SAMPLES)
         self._elections: deque[pb.Election] = deque(maxlen=MAX_ELECTIONS)
@@ -68,14 +71,18 @@ class ActivityService(Service):
         self._sampling: asyncio.Task[None] | None = None
 
     def start(
-        self, certificate_expiry: Callable[[], datetime] | None, more: Callable[[], Iterable[Reading]]
+        self,
+        certificate_expiry: Callable[[], datetime] | None,
+        more: Callable[[], Iterable[Reading]],
+        waits: Waits,
     ) -> None:
         """Begin to take samples and readings, and to note elections. Only real brokers call this.
 
         Args:
             more: yields the readings of the broker's other parts.
         """
-        self._sources = self.readings.read, self._refused.totals, more
+        self._disk = DiskWaits(waits)
+        self._sources = self.readings.read, self._disk.read, self._refused.totals, more
         self._node.count_refusal = self._refused.count
         self._certificate_expiry = certificate_expiry
         self._bridge.on_propose = self._commits.watch
@@ -95,6 +102,7 @@ class ActivityService(Service):
         Raises:
             DamagedRowError: a row is damaged on this broker.
         """
+        self._disk.sample()
         await self._refresh()
         await self._look_at_retention()
         self.readings.look()

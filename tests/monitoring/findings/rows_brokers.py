@@ -4,6 +4,8 @@ import shutil
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
+from itertools import count
+from random import Random
 
 from holdfast import GroupDefinition
 from holdfast.cluster.raft.membership import newcomers, sites
@@ -194,6 +196,31 @@ async def commits_that_take_a_second(scene):
     scene.skip(300)
 
 
+@row("slow_reads")
+async def four_readers_that_wait_for_a_minute(scene):
+    await scene.begin()
+    scene.brokers["n1"]._store.waits.read_s += 240
+    await sample(scene, 60)
+    yield
+    for _ in range(6):
+        await sample(scene)
+
+
+@row("slow_free_list")
+async def large_batches_in_a_fragmented_file(scene):
+    bus = await scene.begin()
+    scene.brokers["n1"]._store.waits.processor_clock = count(step=0.1).__next__
+    for _ in range(3):
+        await bus.publish("orders", Random(0).randbytes(200_000))
+    yield partial(stop_for_vacuum, scene)
+    await scene.start("n1")
+
+
+async def stop_for_vacuum(scene, line):
+    await scene.stop("n1")
+    return line.replace("DIR", str(scene.folder / "n1"))
+
+
 @row("cluster_full", "StorageFull", "StorageNearlyFull")
 async def a_full_quota(scene):
     await scene.begin(quota_bytes=GIB)
@@ -250,12 +277,7 @@ async def erased_bytes_in_the_files(scene):
     bus = await scene.begin()
     await bus.publish("orders", b"secret", key="ada")
     await bus.erase("orders", "ada")
-
-    async def stop_the_broker(line):
-        await scene.stop("n1")
-        return line.replace("DIR", str(scene.folder / "n1"))
-
-    yield stop_the_broker
+    yield partial(stop_for_vacuum, scene)
     await scene.start("n1")
 
 
