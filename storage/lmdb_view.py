@@ -42,7 +42,7 @@ class View(ReadAhead, Reader):
         # With `buffers`, `txn` returns memoryviews, so that reading a slice of a large value copies only that
         # slice. No memoryview leaves this class.
         self._buffers = buffers
-        self._environment, self._dbs, self._located = environment, environment.dbs, None
+        self._environment, self._dbs, self._trees = environment, environment.dbs, None
         self._get = txn.get
         self._cursor = txn.cursor
         self._stat = txn.stat
@@ -50,7 +50,8 @@ class View(ReadAhead, Reader):
     def let_go(self) -> None:
         """Drop all references to the transaction, which has ended."""
         self._get = self._cursor = self._stat = _over
-        self._located = None
+        if self._trees is not None:
+            self._trees.record = _over
 
     def get(self, table: Table, key: bytes) -> bytes | None:
         if table is UNSEALED:
@@ -99,13 +100,17 @@ class View(ReadAhead, Reader):
                         break
                     pages = 0
                 if (end := start + length) > piece_size:
+                    if not is_alert and not self.is_cached(table, key, start, length):
+                        break
                     slices.append(self.get_slice(table, key, start, length) or b"")
-                    pages = _UNCHECKED_PAGES
                     continue
                 if key != last_key:
                     last_key, value = key, get(key, _EMPTY, db)
                     if is_copy := len(value) <= _COPIED_WHOLE:
                         value = value.tobytes()
+                    elif len(value) > piece_size:
+                        # The next entry may be a large whole row too, and a cold one takes hundreds of reads.
+                        self._environment.faults.note(0, missed=True)
                     pages += 1 if is_copy else _UNCHECKED_PAGES
                 part = value[start:end]
                 slices.append(part if is_copy else part.tobytes())

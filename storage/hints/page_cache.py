@@ -22,7 +22,8 @@ _HINT_BYTES = 128 << 10
 _WINDOW = 16 << 30
 _PROT_NONE = 0
 _MAP_FAILED = ctypes.c_void_p(-1).value
-_Flags = ctypes.c_char * (MAX_RANGE // mmap.PAGESIZE + 1)
+#: ``mincore`` answers with a byte for each page. Most ranges need only the small buffer, which is quicker.
+_FewFlags, _AllFlags = (ctypes.c_char * (size // mmap.PAGESIZE + 1) for size in (_HINT_BYTES, MAX_RANGE))
 
 
 @cache
@@ -33,6 +34,10 @@ def _libc() -> ctypes.PyDLL:
     libc.mmap.argtypes, libc.mmap.restype = (address, size, number, number, number, ctypes.c_int64), address
     libc.munmap.argtypes = address, size
     libc.mincore.argtypes = address, size, ctypes.c_char_p
+    libc.pread.argtypes, libc.pread.restype = (
+        (number, ctypes.c_char_p, size, ctypes.c_int64),
+        ctypes.c_ssize_t,
+    )
     return libc
 
 
@@ -57,15 +62,18 @@ class PageCache:
         """Tell whether a range of at most ``MAX_RANGE`` bytes can be read without the disk."""
         before = start % mmap.PAGESIZE
         number, at = divmod(start - before, _WINDOW)
-        length, flags = before + min(length, MAX_RANGE), _Flags()
+        flags = _FewFlags() if length <= _HINT_BYTES else _AllFlags()
+        length = before + min(length, MAX_RANGE)
         if _libc().mincore((self._windows.get(number) or self._map(number)) + at, length, flags):
             raise OSError(ctypes.get_errno(), "mincore failed")
-        # Each page has one byte, and the value ends at the first page that is not cached.
+        # The value ends at the first page that is not cached.
         return len(flags.value) * mmap.PAGESIZE >= length
 
     def read(self, start: int, length: int) -> bytes:
-        """Return a copy of a range."""
-        return os.pread(self._file, length, start)
+        """Return a copy of a cached range. What cannot be read stays zero."""
+        copy = (ctypes.c_char * length)()
+        _libc().pread(self._file, copy, length, start)
+        return copy.raw
 
     def fill(self, ranges: Iterable[tuple[int, int]]) -> None:
         """Have ranges ``(start, end)`` read side by side, and wait until they are cached."""
@@ -76,7 +84,7 @@ class PageCache:
         for start, length in parts:
             _advise(self._file, start, length, will_need=True)
         for start, length in parts:
-            self.read(start, length)
+            os.pread(self._file, length, start)
         self._waits.add_read(began)
 
     def close(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Protocol
 
@@ -10,8 +11,9 @@ import lmdb
 
 from holdfast.storage import pieces
 from holdfast.storage.hints.faults import FaultWatch
-from holdfast.storage.hints.locator import Locator
+from holdfast.storage.hints.locator import Locator, Trees
 from holdfast.storage.hints.page_cache import PageCache
+from holdfast.storage.hints.ranges import Ranges
 from holdfast.storage.port import WHOLE, Place, Table
 
 #: These tables hold records, so one row that is read page by page can take hundreds of reads.
@@ -36,38 +38,39 @@ class File(Protocol):
 class ReadAhead:
     """Implements the methods of ``Reader`` that concern the cache. ``lmdb_view.View`` sets the attributes."""
 
-    __slots__ = ("_cursor", "_dbs", "_environment", "_get", "_located")
+    __slots__ = ("_cursor", "_dbs", "_environment", "_get", "_trees")
 
     _cursor: Callable[..., Any]
     _get: Callable[..., Any]
     _dbs: dict[Table, Any]
     _environment: File
-    _located: Locator | None
+    _trees: Trees | None
 
     def is_cached(self, table: Table, key: bytes, start: int = 0, length: int = WHOLE) -> bool:
         environment = self._environment
         if environment.page_cache is None:
             return True
         faults = environment.faults
-        if faults.rows_to_ask <= 0 and (table is not _JOURNAL or length <= pieces.SIZE):
-            # A cold index row costs no more than a touch, so the next call may notice its fault.
-            if table is not _INDEX:
-                self._touch(table, key, start)
-            if not faults.is_alert():
-                return True
+        # A cold index row costs no more than a touch, so it is enough if the next call notices its fault.
+        if (
+            faults.rows_to_ask <= 0
+            and (table is _INDEX or self._touch(table, key, start, length))
+            and not faults.is_alert()
+        ):
+            return True
         return self._count_cached(table, [(key, start, length)]) > 0
 
     def cached_rows(self, table: Table, start: bytes, rows: int) -> int:
         if not self._is_alert():
             return rows
-        cached = self._locator().scan(table, start, rows, values=True, loads=False)
+        cached = self._locator().scan(table, start, rows, values=True)
         self._environment.faults.note(cached, missed=not cached)
         return cached
 
     def load(self, table: Table, places: Iterable[Place]) -> int:
         if self._environment.page_cache is None:
             return sum(1 for _ in places)
-        return self._locator().load(table, places)
+        return self._locator(loads=True).load(table, places)
 
     def _is_alert(self) -> bool:
         return self._environment.page_cache is not None and self._environment.faults.is_alert()
@@ -77,14 +80,16 @@ class ReadAhead:
         self._environment.faults.note(cached, missed=cached < len(places))
         return cached
 
-    def _touch(self, table: Table, key: bytes, start: int) -> None:
-        """Let LMDB find a row. That reads only the first page of a value, which faults if it is cold."""
+    def _touch(self, table: Table, key: bytes, start: int, length: int) -> bool:
+        """Let LMDB find a row, which reads only its first page. Tell whether that proves enough."""
         number = start // pieces.SIZE
-        try:
-            if not (number and self._cursor(self._environment.pieces).set_key(pieces.key_of(key, number))):
-                self._cursor(self._dbs[table]).set_key(key)
-        except lmdb.Error:
-            return  # The read that follows reports the error.
+        if table is _JOURNAL and start + length > (number + 1) * pieces.SIZE:
+            return False
+        with suppress(lmdb.Error):  # The read that follows reports the error.
+            if number:
+                return bool(self._cursor(self._environment.pieces).set_key(pieces.key_of(key, number)))
+            self._cursor(self._dbs[table]).set_key(key)
+        return True
 
     def _forward(self, table: Table, cursor: Any, *, values: bool) -> Iterator[Any]:
         """Iterate from a cursor's row on, and load the next rows whenever the cached ones end."""
@@ -106,17 +111,13 @@ class ReadAhead:
 
     def _prepare(self, table: Table, start: bytes, rows: int, values: bool) -> int:
         """Return the number of cached rows from ``start`` on, after loading some if there is none."""
-        locator = self._locator()
-        cached = locator.scan(table, start, rows, values=values, loads=False)
+        cached = self._locator().scan(table, start, rows, values=values)
         self._environment.faults.note(cached, missed=not cached)
-        return cached or locator.scan(table, start, rows, values=values, loads=True)
+        return cached or self._locator(loads=True).scan(table, start, rows, values=values)
 
-    def _locator(self) -> Locator:
-        if self._located is None:
-            environment, get = self._environment, self._get
-            assert environment.page_cache is not None
-            pages = environment.env.info()["last_pgno"] + 1
-            self._located = Locator(
-                environment.page_cache, lambda name: bytes(get(name, b"")), environment.page_size, pages
-            )
-        return self._located
+    def _locator(self, *, loads: bool = False) -> Locator:
+        file, get = self._environment, self._get
+        assert file.page_cache is not None
+        if self._trees is None:
+            self._trees = Trees(lambda name: bytes(get(name, b"")), file.env.info()["last_pgno"] + 1)
+        return Locator(self._trees, Ranges(file.page_cache, file.page_size, self._trees.pages, loads=loads))

@@ -7,8 +7,8 @@ import pytest
 
 from holdfast.storage import journal
 from holdfast.storage.hints import layout, support
-from holdfast.storage.hints.locator import LOAD_BYTES
 from holdfast.storage.hints.page_cache import PageCache
+from holdfast.storage.hints.ranges import LOAD_BYTES
 from holdfast.storage.loading import load_all
 from holdfast.storage.port import FOR_DELETION, WHOLE, Table
 from tests.cold.cold_files import append, command, counted
@@ -92,6 +92,27 @@ def test_a_deletion_reads_only_first_pages_and_needs_no_more_than_was_loaded(sto
     assert used.faults < 20
     store.show()
     assert store.usage().used < before - 40 * LARGE
+
+
+def test_a_load_may_take_its_places_from_a_cold_scan(stores):
+    store, _ = filled(stores, [3_000] * 2_000)
+    with store.read() as reader:
+        assert not reader.is_cached(JOURNAL, journal.row_key(1_500))
+        indexes = (journal.index_of(key) + 1_000 for key in reader.scan_keys(JOURNAL))
+        loaded = reader.load(JOURNAL, ((journal.row_key(index), 0, WHOLE) for index in indexes))
+        assert 80 < loaded < 200
+        assert all(reader.is_cached(JOURNAL, journal.row_key(1_002 + at)) for at in range(loaded))
+
+
+@pytest.mark.parametrize("start", [0, 200_000])
+def test_a_warm_whole_row_does_not_lead_into_a_cold_one(stores, start):
+    store, indexes = filled(stores, [1_000_000] * 3, level=9)
+    keys = [journal.row_key(index) for index in indexes[:2]]
+    with store.read() as reader:
+        journal.expect(reader, indexes[0])
+        for _ in range(25_000):
+            assert reader.is_cached(JOURNAL, keys[0], 0, 10)
+        assert len(reader.get_slices(JOURNAL, keys, [start] * 2, [50] * 2)) == 1
 
 
 @pytest.mark.parametrize("seed", range(3))
