@@ -52,8 +52,14 @@ def evict_older_pages(files: Sequence[Path]) -> None:
 
 def evict_data(target: Target) -> None:
     """Evict the brokers' data files, except for the pages that a running broker has mapped."""
+    for node in target.nodes:
+        evict(target.data_dir(node))
+
+
+def evict(data_dir: Path) -> None:
+    """Evict one broker's data files. Only Linux can do that."""
     if sys.platform == "linux":
-        for file in _data_files(target):
+        for file in data_dir.rglob("data.mdb"):
             with file.open("rb") as opened:
                 os.fsync(opened.fileno())
                 os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

@@ -1,0 +1,1 @@
+"""Measures reads and commits of data that is not in memory."""
