@@ -100,6 +100,8 @@ class NotLoadedError(UnavailableError):
             else f"{missing} are in the archive, and have not been fetched yet"
         )
         self.missing = missing
+        #: The rows are on this broker's disk, so a caller that does without the archive must still repeat.
+        self.is_local = isinstance(missing, ColdRead)
 
 
 class _WithChunks:
@@ -123,6 +125,11 @@ def outline(r: Reader) -> Reader:
     lookups, and otherwise use ``without_fetches``.
     """
     return r if r.chunks is None and r.on_cold is None else cast(Reader, _WithChunks(r, None, None))
+
+
+def waiting_for_disk(r: Reader) -> Reader:
+    """Return a view that waits for cold rows, for a caller that needs few and cannot repeat its step."""
+    return cast(Reader, _WithChunks(r, r.chunks, None))
 
 
 def without_fetches(r: Reader) -> Reader:

@@ -6,7 +6,7 @@ import asyncio
 import tempfile
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
@@ -48,6 +48,7 @@ class ColdData(Restores):
         self._operate(self.front.endpoints, partial(self.fill, topic=_TOPIC))
         for name in steps:
             self.timeline.note("step", name)
+            cluster.run_for(0.5)  # No kernel evicts the pages of a load that is still running.
             self.evict()
             self._operate(self.front.endpoints, partial((READERS | REMOVERS)[name], self))
         if not cluster.run_until(lambda: not any(map(_keeps_unused_entries, cluster.members)), _WORK_S):
@@ -110,13 +111,30 @@ async def _search(run: ColdData, bus: Client) -> None:
     run.expect([len(await bus.find_records(_TOPIC, key="k7", start=_LONG_AGO))], [_RECORDS // _KEYS])
 
 
-async def _group(definition: GroupDefinition, run: ColdData, bus: Client) -> None:
-    name, found = f"group{len(await bus.groups())}", list[object]()
-    await bus.create_group(name, definition)
-    while len(found) < _RECORDS and (records := await bus.receive(name, max_records=_RECORDS, wait=5)):
+async def _received(bus: Client, group: str) -> list[object]:
+    found: list[object] = []
+    while records := await bus.receive(group, max_records=_RECORDS, wait=1):
         found += [each.record.value for each in records]
-        await bus.settle(acks=[record.token for record in records])
-    run.expect(found)
+        await bus.settle([each.token for each in records])
+    return found
+
+
+async def _group(definition: GroupDefinition, run: ColdData, bus: Client) -> None:
+    await bus.create_group(name := f"group{len(await bus.groups())}", definition)
+    run.expect(await _received(bus, name))
+
+
+async def _seek(run: ColdData, bus: Client) -> None:
+    """Find a cut, and a time within a batch, in many partitions."""
+    await bus.create_topic("wide", partitions=_RECORDS)
+    keys, later = [*_VALUES, *_VALUES], _LONG_AGO + timedelta(days=1)
+    await bus.publish_many("wide", keys, keys, timestamps=[_LONG_AGO] * _RECORDS + [later] * _RECORDS)
+    for name, start in (("from-cut", await bus.cut()), ("from-start", "earliest")):
+        run.evict()
+        await bus.create_group(name, GroupDefinition(topics=["wide"], ordering="none", start=start))
+    await bus.seek_group(name, to=later)
+    run.evict()
+    run.expect(await _received(bus, name))
 
 
 async def _redrive(run: ColdData, bus: Client) -> None:
@@ -220,6 +238,7 @@ READERS: dict[str, _Step] = {
     "idempotency-keys": _keys,
     "catch-up": partial(_follower, is_wiped=False),
     "full-copy": partial(_follower, is_wiped=True),
+    "seek": _seek,
 }
 REMOVERS: dict[str, _Step] = {
     "erase": _erase,

@@ -68,6 +68,8 @@ class Reclaiming:
         #: The entry that is being searched, and the weight of its batches that will soon expire.
         self._search: WantedBatches | None = None
         self._expiring = 0
+        #: This many of the search's batches were checked for their expiry.
+        self._checked = 0
         #: The batches that are left in the entry that is being emptied.
         self._moving: list[IndexRow] = []
         #: This is the index of the log entry that holds the draft's first batch.
@@ -138,7 +140,7 @@ class Reclaiming:
             return False
         if index not in self._waiting:
             if self._is_worth_freeing(reader, index):
-                self._search, self._expiring = WantedBatches(index), 0
+                self._search, self._expiring, self._checked = WantedBatches(index), 0, 0
             else:
                 self._entries_left -= 1
         self.next_index = index + 1
@@ -157,12 +159,13 @@ class Reclaiming:
 
     def _search_on(self, reader: Reader, search: WantedBatches) -> int:
         """Find more batches of the entry, decide on the move after the last one, and return the work."""
-        known, wait_us = len(search.rows), _URGENT_WAIT_US if self._urgent else _WAIT_US
+        wait_us = _URGENT_WAIT_US if self._urgent else _WAIT_US
         work = 0 if search.done else search.advance(reader)
-        for row in search.rows[known:]:
+        for row in search.rows[self._checked :]:
             work += ROW_WORK
             if expires_soon(reader, row, self._now_us, wait_us):
                 self._expiring += row.weight
+            self._checked += 1
         if search.done:
             self._search = None
             # Wait for the expiry only if at least half of the bytes to move will expire. Otherwise small

@@ -72,7 +72,7 @@ class Applying(RaftParts):
             term = journal.term(index)
             results: list[log_pb2.OpResult] = []
             if command.kind == COMMAND:
-                if not self.disk_reads.may_apply(index, command.data):
+                if not self.disk_reads.may_apply(index, command.data, journal.stored_applied):
                     break
                 budget -= len(command.data)
                 newest = command.data

@@ -60,8 +60,13 @@ class DiskReads:
         """Tell whether the next entry waits for its rows."""
         return self._applying is not None and not self._applying[1].done()
 
-    def may_apply(self, index: int, entry: bytes) -> bool:
-        """Tell whether the rows that an entry will read are in memory, and else have them loaded."""
+    def may_apply(self, index: int, entry: bytes, shown_index: int) -> bool:
+        """Tell whether the rows that an entry will read are in memory, and else have them loaded.
+
+        Args:
+            shown_index: threads see the entries up to this one. The load waits until they see all earlier
+                entries, because those decide which rows this entry deletes.
+        """
         if self._applying is not None and (self._applying[0] == index or self.blocks_applying):
             # One load is enough, or an entry whose rows do not fit into memory would never be applied.
             return not self.blocks_applying
@@ -71,7 +76,8 @@ class DiskReads:
         footprint = Footprint(writer, heads, entry_time_us(entry))
         if footprint.is_cached(writer):
             return True
-        self._applying = index, self._load(footprint.load)
+        if shown_index == index - 1:
+            self._applying = index, self._load(footprint.load)
         return False
 
     def may_read(self, follower: str | None, index: int, entries: int = _ENTRIES) -> bool:

@@ -57,7 +57,8 @@ class Footprint:
     """Holds serialised operations that will be applied together, at about the log time ``now_us``.
 
     Attributes:
-        expires_keys: the operations delete many of the oldest idempotency keys, if these have expired.
+        expires_keys: the operations delete expired idempotency keys.
+        has_keys: the operations look up many idempotency keys of their own.
     """
 
     def __init__(self, r: Reader, heads: list[bytes], now_us: int) -> None:
@@ -66,13 +67,16 @@ class Footprint:
         self._names: list[tuple[int, str]] = []
         self._expiring = 0
         self._others: list[log_pb2.Op] = []
+        self.expires_keys = False
         with suppress(*_UNPREDICTABLE):
-            has_keys = r.count(Table.MARKS) + r.count(Table.DELAYED_NAMES) >= _SMALL_TABLE
+            are_many = r.count(Table.MARKS) + r.count(Table.DELAYED_NAMES) >= _SMALL_TABLE
             for head in heads:
-                if not head.startswith(_SETTLE if has_keys else (_SETTLE, _APPEND, _TRANSACT)):
+                if not head.startswith(_SETTLE if are_many else (_SETTLE, _APPEND, _TRANSACT)):
                     op = log_pb2.Op.FromString(head)
                     self._add(op.audited.op if op.HasField("audited") else op)
-        self.expires_keys = self._expiring >= purged_beside(_FEW)
+            if self._expiring >= purged_beside(_FEW):
+                self.expires_keys = bool(idempotency.expired_keys(r, now_us, 1))
+        self.has_keys = len(self._keys) >= _FEW
 
     def is_cached(self, r: Reader) -> bool:
         """Tell from a sample whether the rows are in memory."""
@@ -115,8 +119,9 @@ class Footprint:
 
     def _rows(self, r: Reader) -> _Rows:
         r = archive.outline(r)
-        if self.expires_keys:
+        if self.has_keys:
             yield Table.MARKS, self._keys
+        if self.expires_keys:
             yield Table.MARKS, idempotency.expired_keys(r, self._now_us, self._expiring)
         if len(self._names) >= _FEW:
             yield Table.DELAYED_NAMES, [delayed.name_key(*name) for name in self._names]

@@ -13,6 +13,7 @@ import logging
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from functools import partial
 from typing import TypeVar
 
@@ -29,9 +30,9 @@ logger = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
-#: Each thread has several reads under way, so these few fill a disk. More would lengthen its queue, in which
-#: the engine's reads and flushes wait too.
-THREADS = 4
+#: Each thread has several reads under way, so two fill a disk. More would lengthen its queue, in which the
+#: engine waits too, and would take the GIL from the event loop more often.
+THREADS = 2
 #: A load that no reader waits for begins only while fewer loads are queued. The others are bounded by the
 #: limits on readers, because each reader waits for one load at a time.
 _MAX_PREFETCHES = 16
@@ -124,18 +125,14 @@ class Loading:
         with self._store.read() as reader:
             footprint = Footprint(reader, heads, self._stamp_us())
             is_cached = footprint.is_cached(reader)
-        # Such operations take turns while one of them is cold. Otherwise they would all load the same oldest
-        # keys, and only the first would find them still there.
-        if footprint.expires_keys and (self._expiring_keys.locked() or not is_cached):
-            async with self._expiring_keys:
-                with self._store.read() as reader:
-                    is_cached = is_cached and footprint.is_cached(reader)
-                if not is_cached:
-                    await self._run(footprint.load)
-                    return await propose()
-        elif not is_cached:
+        # Cold operations that delete expired keys take turns, and the job that only deletes them queues too.
+        # Otherwise all would load the same oldest keys, and only the first would find those still there.
+        takes_turns = footprint.expires_keys
+        if is_cached and not (takes_turns and self._expiring_keys.locked() and not footprint.has_keys):
+            return await propose()
+        async with self._expiring_keys if takes_turns else nullcontext():
             await self._run(footprint.load)
-        return await propose()
+            return await propose()
 
     def close(self) -> None:
         """Begin no more loads. The queued ones return at once."""

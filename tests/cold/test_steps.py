@@ -9,6 +9,7 @@ from holdfast.chaos.sim.plan import Plan
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.disk_reads import DiskReads
+from holdfast.rpc.access.dead_letters import LetterAccess, is_copy_of_origin
 from holdfast.storage import journal
 
 pytestmark = pytest.mark.slow
@@ -67,3 +68,14 @@ def test_a_full_disk_still_deletes_cold_entries(monkeypatch):
     monkeypatch.setattr("holdfast.cluster.raft.disk_reads._DELETIONS", 1)
     assert play("delete") == []
     assert len(full) == 3
+
+
+def test_a_redrive_compares_letters_with_their_cold_originals(monkeypatch):
+    # A caller that may not publish to the topic takes this path.
+    def refusal(self, reader, planned):
+        compared.append(is_copy_of_origin(reader, planned.found.letter))
+
+    compared = []
+    monkeypatch.setattr(LetterAccess, "redrive_refusal", refusal)
+    assert play("redrive") == []
+    assert compared == [True] * 120

@@ -21,7 +21,7 @@ from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.limiter import UNLIMITED
 from holdfast.cluster.group_definition import Ordering
 from holdfast.common.offset_runs import Range
-from holdfast.storage import partitions
+from holdfast.storage import archive, partitions
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
 
@@ -181,7 +181,7 @@ def take_up(
             still hold records beyond that. Their acks would be refused, and with them the whole operation.
         effort: shared by all partitions of a hello; with None, this partition gets a full budget.
         is_gathering: this leader has delivered nothing yet, so no key is taken. The member then also keeps
-            the records whose keys have yet to be fetched from the archive.
+            the records whose keys have yet to be loaded.
 
     Raises:
         DamagedRowError: a batch is damaged on this node; nothing was done.
@@ -198,6 +198,8 @@ def take_up(
     queue_ids: dict[int, int] = {}
     columns: Columns | None = None
     cold_below = 0
+    if not is_gathering:
+        reader = archive.waiting_for_disk(reader)  # Without its key, a claim would be lost.
     for first, end in wanted:
         for offset in range(max(first, flow.cursor), end):
             if effort.claims <= 0:

@@ -10,7 +10,7 @@ from holdfast.cluster import group_definition
 from holdfast.cluster.delivery.log.cuts import check_cut
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.reading import PartitionRef
-from holdfast.cluster.delivery.log.windows import Window
+from holdfast.cluster.delivery.log.windows import Window, check_kept
 from holdfast.cluster.group_definition import Definition, to_message
 from holdfast.cluster.state.group_positions import indexed_start
 from holdfast.cluster.state.group_view import definition_of
@@ -164,7 +164,7 @@ def missed_at_start(
     if state is None:
         return 0
     window = Window(definition.start_time, now_us=now_us)
-    window.first(archive.outline(reader), PartitionRef(topic.name, topic.id, partition), state)
+    window.first(archive.without_fetches(reader), PartitionRef(topic.name, topic.id, partition), state)
     return window.missed
 
 
@@ -189,6 +189,5 @@ def check_start_cut(reader: Reader, group: str, wanted: Definition) -> None:
     for topic in topics.scan(reader):
         for _, number, state in partitions.scan_states(reader, topic.id) if wanted.reads(topic.name) else ():
             if groups.committed(reader, group, topic.id, number) is None:
-                Window(start).first(
-                    archive.outline(reader), PartitionRef(topic.name, topic.id, number), state
-                )
+                check_cut(reader, start.cut)
+                check_kept(start.cut, PartitionRef(topic.name, topic.id, number), state)

@@ -26,7 +26,6 @@ from holdfast.errors import HoldfastError
 from holdfast.storage import partitions, topics
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import IndexRow
-from holdfast.storage.cold import ColdRead
 from holdfast.storage.port import Reader
 
 _UNLIMITED = 1 << 62
@@ -121,7 +120,7 @@ class MergedLog:
             try:
                 return self._step(reader, max_bytes, max_rows)
             except NotLoadedError as miss:
-                if not isinstance(miss.missing, ColdRead):
+                if not miss.is_local:
                     raise
                 self._is_cold = True
         return self._step(reader, max_bytes, max_rows)

@@ -104,9 +104,8 @@ class Window:
         """
         start = self._start
         offset = self._offset(reader, ref, state, start)
-        if start.HasField("cut") and state.trimmed_at > start.cut.index:
-            raise _cut_removed(ref, state)
         if start.HasField("cut"):
+            check_kept(start.cut, ref, state)
             deleted_at, records = topics.deleted(reader, ref.topic)
             if deleted_at > start.cut.index:
                 self._missed[ref.topic] = records
@@ -175,7 +174,7 @@ class Window:
             return state.next_offset
         stop = searched = self._offset(reader, ref, state, self._end)
         key, end_us, last = (ref.topic_id, ref.partition), self._end.time_us, None
-        for row in islice(partitions.index_scan(archive.outline(reader), *key, stop), rows):
+        for row in islice(partitions.index_scan(archive.without_fetches(reader), *key, stop), rows):
             searched = row.next_offset
             if row.min_timestamp_us < end_us:
                 last = row
@@ -211,7 +210,7 @@ class Window:
             if by_append:
                 return trimmed.append_us >= time_us
             kept = partitions.index_at(
-                archive.outline(reader), ref.topic_id, ref.partition, state.start_offset
+                archive.without_fetches(reader), ref.topic_id, ref.partition, state.start_offset
             )
             return _credible(trimmed.event_us, trimmed.append_us, kept) >= time_us
         # Below feature level 5 a trim stores no times, so they are estimated from what is left.
@@ -227,6 +226,12 @@ class Window:
         if kept_us and time_us > self._now_us - kept_us:
             return False
         return (first.append_time_us if by_append else first.min_timestamp_us) > time_us
+
+
+def check_kept(cut: bus_pb2.Cut, ref: PartitionRef, state: PartitionState) -> None:
+    """Raise ``OffsetOutOfRangeError`` if retention has removed records of a partition behind a cut."""
+    if state.trimmed_at > cut.index:
+        raise _cut_removed(ref, state)
 
 
 def _credible(event_us: int, append_us: int, kept: IndexRow | None) -> int:
@@ -247,7 +252,7 @@ def _count_late(reader: Reader, ref: PartitionRef, offset: int, time_us: int) ->
         "append",
     )
     # The outline gives a lower bound without reading the archive, and that bound is enough for most seeks.
-    if partitions.offset_at_time(archive.outline(reader), *search) >= offset:
+    if partitions.offset_at_time(archive.without_fetches(reader), *search) >= offset:
         return 0
     return max(offset - partitions.offset_at_time(reader, *search), 0)
 
@@ -263,7 +268,9 @@ def _first_record_at(reader: Reader, ref: PartitionRef, offset: int, time_us: in
         return offset
     try:
         times = decode_batch(partitions.read_batch(reader, row)).timestamps_us
-    except HoldfastError:
+    except HoldfastError as error:
+        if isinstance(error, archive.NotLoadedError) and error.is_local:
+            raise
         return offset
     for at, stamp in enumerate(times):
         if stamp >= time_us and not row.is_removed(row.base_offset + at):

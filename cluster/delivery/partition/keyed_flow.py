@@ -36,7 +36,7 @@ class KeyedFlow(Flow):
         self._ghosts: set[int] = set()
         #: These queues are held only by the claims of reconnected members.
         self._claimed: set[int] = set()
-        #: Claimed records whose keys are still in the archive. Any other record may have the same key, so
+        #: Claimed records whose keys are not loaded yet. Any other record may have the same key, so
         #: the flow delivers nothing meanwhile.
         self.unknown_keys: set[int] = set()
         super().__init__(key, topic, definition)

@@ -78,6 +78,6 @@ class ObjectSearch:
                 if not archive.is_current(reader, packed.chunk):
                     raise FailedPreconditionError(f"{packed.chunk} were trimmed or replaced meanwhile")
                 done = search.advance_through(
-                    archive.with_chunks(archive.outline(reader), lambda _: rows), rest
+                    archive.with_chunks(archive.waiting_for_disk(reader), lambda _: rows), rest
                 )
             await asyncio.sleep(self._pace.rest_after(node.clock.monotonic() - began))

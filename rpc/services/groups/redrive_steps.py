@@ -14,6 +14,7 @@ from holdfast.errors import HoldfastError, OverloadedError
 from holdfast.rpc.access.dead_letters import LetterAccess
 from holdfast.rpc.node.status import to_wire
 from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.runtime.steps import STEP_TIMEOUT_S
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
@@ -97,6 +98,8 @@ class RedriveSteps:
     async def _add(self, found: Found) -> bool:
         """Add a letter to the plan, or count it as refused and return False."""
         outcome = await self._node.pacer.run(partial(self._plan, found))
+        if not isinstance(outcome, HoldfastError):
+            outcome = await self._node.bridge.read_repaired(partial(self._permitted, outcome), STEP_TIMEOUT_S)
         if isinstance(outcome, HoldfastError):
             self.refuse(1, outcome)
             return False
@@ -120,12 +123,15 @@ class RedriveSteps:
         with self._node.store.read() as reader:
             try:
                 quotes = self._access.shows(found.letter)
-                planned = self._redrive.plan(reader, found, evaluator, quotes=quotes)
+                return self._redrive.plan(reader, found, evaluator, quotes=quotes)
             except REFUSALS as error:
                 error.metadata.update(
                     topic=self._dead.name, partition=str(found.partition), offset=str(found.offset)
                 )
                 return error
+
+    def _permitted(self, planned: Planned) -> Planned | HoldfastError:
+        with self._node.store.read() as reader:
             return self._access.redrive_refusal(reader, planned) or planned
 
     def _limited(self, step: Sequence[Found]) -> Counter[TopicRow]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, read_record
 from holdfast.cluster.delivery.group.stuck import Stuck, find_stuck
 from holdfast.cluster.names import check_name
@@ -71,8 +69,12 @@ class StuckRecordService(Service):
         topic = topics.read(reader, topic_id)
         # Monitoring downloads nothing, so an archived record's key is shown only while its chunk is cached.
         cached = archive.with_chunks(reader, self._node.chunks.peek)
-        with suppress(NotLoadedError):
+        try:
             stored = None if topic is None else read_record(cached, RecordLocation(topic, partition, offset))
+        except NotLoadedError as miss:
+            if miss.is_local:
+                raise
+        else:
             if stored is not None and stored.record.key:
                 message.key = stored.record.key[:_KEY_BYTES]
         return message

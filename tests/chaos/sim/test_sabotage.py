@@ -96,6 +96,7 @@ WANTED: dict[str, set[str]] = {
     "disks go back to snapshots": {"any_version", "reader_unchecked"},
     "a standby is promoted": {"old_site_not_fenced", "promotion_skips_tail"},
     "copies of disks start": {"copy_displaces", "copy_races", "copy_dials_log"},
+    "cold data": {"loop_reads_cold", "engine_reads_cold", "engine_deletes_cold", "dropped_entries_stay"},
     "grants and tokens": {"snapshot_without_access"},
     "cuts": {"cut_too_early", "cut_too_late", "cut_by_topic", "trim_forgets_cuts"},
     "merged replays": {"merged_by_topic", "merged_ties_by_chance"},
