@@ -159,8 +159,8 @@ class ColdView(_View):
         self, table: Table, start: bytes = b"", stop: bytes | None = None, *, reverse: bool = False
     ) -> Iterator[bytes]:
         for key in super().scan_keys(table, start, stop, reverse=reverse):
-            # Neighbouring rows share real pages, which a scan reads ahead.
-            self.disk.use(table, key, 1 / _IOPS if table is Table.JOURNAL else 0.1 / _IOPS)
+            # Neighbouring small rows share real pages, which a scan reads ahead.
+            self.disk.use(table, key, _READ_S if table is Table.JOURNAL else 0.1 / _IOPS)
             yield key
 
     def is_cached(self, table: Table, key: bytes, start: int = 0, length: int = WHOLE) -> bool:
@@ -174,7 +174,7 @@ class ColdView(_View):
     def load(self, table: Table, places: Iterable[Place]) -> int:
         done, enough = 0, self.disk.reads + _READS_AT_ONCE
         for key, _, _ in places:
-            self.disk.use(table, key, 1 / _IOPS)
+            self.disk.use(table, key, 1 / _IOPS if done else _READ_S)
             done += 1
             if self.disk.reads >= enough:
                 break
