@@ -29,12 +29,13 @@ class Difference(NamedTuple):
     Attributes:
         cause: "spared" if the file asks for a harmful change, "omitted" for a value that the entry's section
             omits, "unnamed" for an entry without a section, "unchecked" for what an export leaves out,
-            "doubled" for a route or schedule whose records another one publishes too, and "undeclared" for a
-            route or filter that reads a field which its topic's schema lacks.
+            "doubled" for a route or schedule whose records another one publishes too, "undeclared" for a
+            route or filter that reads a field which its topic's schema lacks, and "missing" for a group whose
+            handler reads a topic that does not exist yet.
     """
 
     keys: Keys
-    cause: Literal["spared", "omitted", "unnamed", "unchecked", "doubled", "undeclared"]
+    cause: Literal["spared", "omitted", "unnamed", "unchecked", "doubled", "undeclared", "missing"]
     text: str
 
     def __str__(self) -> str:
@@ -42,7 +43,7 @@ class Difference(NamedTuple):
 
     def fails(self, *, strict: bool) -> bool:
         """Tell whether this difference fails a check."""
-        return self.cause == "spared" or (strict and self.cause in ("omitted", "unnamed"))
+        return self.cause in ("spared", "missing") or (strict and self.cause in ("omitted", "unnamed"))
 
 
 def with_names(entries: Entries, patterns: Sequence[str]) -> Entries:
@@ -66,6 +67,16 @@ def ignored(named: Entries, present: Entries) -> list[Difference]:
     text = "its worker will create this group, because only the worker can resolve the handler's start"
     groups = [keys for keys, table in named.items() if WORKER_CREATES in table and keys not in present]
     return routes + [Difference(keys, "unchecked", text) for keys in groups]
+
+
+def missing(keys: Keys, topic: str) -> Difference:
+    """Describe a handler's group that is not applied, because one of its topics is missing."""
+    text = (
+        f"left to its worker, because neither the file nor the cluster has a topic {topic!r} that you may "
+        "see. If another service owns the topic, keep it out of this file: the worker waits until that "
+        "service is deployed. Otherwise check the topic's name and your grants, or declare it if it is yours"
+    )
+    return Difference(keys, "missing", text)
 
 
 async def undeclared(bus: Client, copy: Client, named: Entries, after: Entries) -> list[Difference]:

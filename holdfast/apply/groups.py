@@ -30,8 +30,8 @@ class Groups(Kind):
     """Shares groups with the workers, which update them too."""
 
     remedy = (
-        "use a new group, or stop the workers and delete this one and its positions with "
-        "`holdfast group delete`"
+        "use a new group, or delete this one with `holdfast group delete` and create it again at its "
+        'position, as "Change the ordering or the semantics" in docs/build/consuming.md describes'
     )
 
     def __init__(self) -> None:

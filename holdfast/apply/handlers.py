@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import sys
 import traceback
+from collections.abc import Container
 from contextlib import redirect_stdout
 from datetime import date
 from typing import Any
 
-from holdfast import Handler
+from holdfast import Handler, SyncClient
 from holdfast.apply.importing import import_client, import_object
 from holdfast.apply.kind import Entries
-from holdfast.apply.toml_text import Table
+from holdfast.apply.toml_text import Keys, Table
 from holdfast.client.handlers.declared_groups import NOT_FOR_HANDLERS, DeclaredGroup, declared_groups
 from holdfast.common.group_position import is_group_position
 from holdfast.errors import UnavailableError
@@ -48,6 +49,11 @@ def groups_of(references: object) -> Entries:
     return {("groups", name): _table(group) for name, group in declared_groups(workers).items()}
 
 
+def missing_topics(table: Table, known: Container[Keys]) -> list[str]:
+    """Return the unknown topics that an entry reads, if handlers have declared that entry."""
+    return [name for name in table.get("topics", ()) if HANDLER in table and ("topics", name) not in known]
+
+
 def is_portable(start: object) -> bool:
     """Tell whether a group's start means the same at any time and in any cluster."""
     if isinstance(start, str):
@@ -70,7 +76,8 @@ def _handlers_of(reference: str) -> tuple[Handler[Any, Any], ...]:
                 f"{error}; to connect only at the first call, use connect_sync(lazy=True)"
             ) from error
         raise
-    if not client.handlers:
+    relayed = (client._client if isinstance(client, SyncClient) else client)._host.databases
+    if not client.handlers and not relayed:
         raise ValueError(f"{reference} has no handlers; name the client that the worker runs, {_EXAMPLE}")
     return client.handlers
 

@@ -66,6 +66,15 @@ class _Topics(Kind):
             await bus.topic(change.keys[1])  # This raises if the caller may not see the topic.
         return []
 
+    def warnings(self, change: Change) -> list[str]:
+        found = super().warnings(change)
+        if self.value(change.before, "idempotency_ttl") and not self.value(change.after, "idempotency_ttl"):
+            found.append(
+                "without `idempotency_ttl`, all outboxes stop publishing to this topic, and every publish "
+                "with an idempotency key fails; if another service owns the topic, remove it from this file"
+            )
+        return found
+
     async def count(self, bus: Client, change: Change) -> str:
         removing = (losses.OLD_RECORDS, losses.REPLACED_RECORDS)
         keys = [key for key in self.loses(change) if self.settings[key].loss in removing]

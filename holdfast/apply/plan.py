@@ -19,7 +19,7 @@ from holdfast.apply import differences
 from holdfast.apply.differences import Difference
 from holdfast.apply.file import SetupFiles
 from holdfast.apply.grants import ADMINISTER
-from holdfast.apply.handlers import HANDLER
+from holdfast.apply.handlers import HANDLER, missing_topics
 from holdfast.apply.kind import Change, Entries
 from holdfast.apply.kinds import GRANTS, KINDS, ROUTES
 from holdfast.apply.toml_text import Keys, dotted
@@ -91,6 +91,7 @@ async def plan(
     files.problems |= {keys[:1]: hidden[keys[0]] for keys in files.entries if keys[0] in hidden}
     entries = {keys: table for keys, table in files.entries.items() if keys[0] not in hidden}
     drafts, left, refused = [], differences.ignored(entries, present), Refusals()
+    known = {*present, *entries}
     for each in left:
         del entries[each.keys]
     for keys, table in entries.items():
@@ -106,13 +107,18 @@ async def plan(
     async with scratch(bus) as copy:
         await _fill(copy, present)
         changes, failed = await _rehearse(copy, drafts)
-        refused |= failed
+        # Another service may own a handler's topic, and may be deployed later.
+        unapplied = [keys for keys in files.entries if keys in failed or keys not in entries]
+        awaited = {keys: its for keys in unapplied if (its := missing_topics(files.entries[keys], known))}
+        left += [differences.missing(keys, topic) for keys, its in awaited.items() for topic in its]
+        refused |= {keys: error for keys, error in failed.items() if keys not in awaited}
         left += await differences.doubled(copy, entries)
         after = present | {change.keys: change.after for change in changes}
         left += await differences.undeclared(bus, copy, entries, after)
         for keys in (keys for keys in entries if keys in present):
             with _logged_warnings():
                 left += await differences.omitted(copy, keys, after[keys], entries[keys], strict=strict)
+        refused |= await _other_refusals(copy, drafts, awaited)
     for change in changes:
         with _noting_refusal(refused, change.keys):
             kind = KINDS[change.keys[0]]
@@ -205,6 +211,13 @@ async def _rehearse(bus: Client, drafts: Iterable[Change]) -> tuple[list[Change]
         waiting = list(refused)
 
 
+async def _other_refusals(copy: Client, drafts: list[Change], awaited: dict[Keys, list[str]]) -> Refusals:
+    """Rehearse groups as if their missing topics were there, so that their other mistakes show now."""
+    await _rehearse(copy, [Change(("topics", name), None, {}) for its in awaited.values() for name in its])
+    _, refused = await _rehearse(copy, [each for each in drafts if each.keys in awaited])
+    return refused
+
+
 def _ordered(entries: Entries) -> list[Keys]:
     """Sort entries by kind. A route comes after those that read its target, so that they miss no copy."""
     routes = {keys: table for keys, table in entries.items() if keys[0] == "routes"}
@@ -242,7 +255,7 @@ def _report(files: SetupFiles, refused: Refusals) -> None:
                 continue
             at_fault = [k for k, v in entry.items() if topic in (v if isinstance(v, list) else [v])]
             message = f"neither the file nor the cluster has a topic {topic!r} that you may see"
-            if HANDLER in entry:
+            if HANDLER in entry and topic == entry.get("dead_letter"):
                 message += f"; add [{dotted(('topics', topic))}] to the file"
         if at_fault or keys not in incomplete:
             files.problems[*keys, *at_fault[:1]] = message

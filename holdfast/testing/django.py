@@ -68,7 +68,7 @@ def project_test_bus() -> Iterator[SyncTestBus]:
 
 
 def _check_handlers() -> None:
-    """Raise an error for a topic that ``TestBus`` would create for a handler, but a worker would wait for."""
+    """Warn of a topic that ``TestBus`` will create for a handler, but that no check of the set-up covers."""
     if (setup := project.setting("SETUP")) is None:
         return
     bus = project.project_client()
@@ -76,7 +76,8 @@ def _check_handlers() -> None:
     for handler in bus.handlers:
         for topic in set(handler.options.topics) - known:
             if "*" not in topic and "?" not in topic:
-                raise FailedPreconditionError(f"{handler.name} reads topic {topic!r}, which {setup} lacks")
+                text = "%s reads topic %r, which %s lacks. That is right only if another service owns it"
+                logger.warning(text, handler.name, topic, setup)
 
 
 @contextmanager

@@ -11,11 +11,12 @@ from typing import Any
 
 from holdfast.apply import plan
 from holdfast.apply.file import SetupFiles
+from holdfast.apply.handlers import missing_topics
 from holdfast.client.client import Client
 from holdfast.client.options import ClientOptions
 from holdfast.cluster.levels import LATEST
 from holdfast.common.feature_levels import ARCHIVE
-from holdfast.testing.broker import LocalBroker
+from holdfast.testing.broker import PARTITIONS, LocalBroker
 from holdfast.testing.clock import VirtualClock
 from holdfast.testing.services import LocalNode
 from holdfast.testing.stand_in import no_credentials
@@ -59,6 +60,16 @@ async def set_up(node: LocalNode, clock: VirtualClock, path: Path) -> None:
 
 
 async def apply_file(bus: Client, path: Path) -> None:
-    """Apply a file, as ``holdfast apply`` does."""
-    planned = await plan.plan(bus, SetupFiles(path), scratch_like)
-    await plan.make(bus, planned.changes, lambda _: None)
+    """Apply a file, as ``holdfast apply`` does, and create the other topics that its handlers read."""
+    files = SetupFiles(path)
+
+    async def apply() -> None:
+        planned = await plan.plan(bus, files, scratch_like)
+        await plan.make(bus, planned.changes, lambda _: None)
+
+    await apply()
+    known = {("topics", topic.name) for topic in await bus.topics()}
+    if missing := {name for table in files.entries.values() for name in missing_topics(table, known)}:
+        for name in sorted(missing):
+            await bus.create_topic(name, partitions=PARTITIONS)
+        await apply()  # The first run has left out the groups of these topics.

@@ -5,12 +5,15 @@ from datetime import UTC, datetime
 from types import ModuleType
 
 import pytest
+from sqlalchemy import MetaData
+from sqlalchemy.orm import sessionmaker
 
 import holdfast
 from holdfast import Retry
 from holdfast.apply import plan
 from holdfast.apply.file import SetupFiles
 from holdfast.errors import ConfigurationError
+from holdfast.integrations.sqlalchemy import Database
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.testing import TestBus
 from holdfast.testing.scratch import scratch_like
@@ -216,3 +219,52 @@ async def test_a_module_that_exits_or_connects_at_import_is_told_the_cure(
     async with empty_cluster() as bus:
         with pytest.raises(ConfigurationError, match=problem):
             await planned(bus, 'handlers = ["eager_worker:bus"]')
+
+
+@pytest.mark.parametrize("options", [{}, {"start": "-1h"}])
+async def test_a_missing_topic_of_a_handler_fails_only_the_check(worker, options):
+    worker(["orders", "theirs"], **options)
+    async with empty_cluster() as bus:
+        assert [change.keys[0] for change in await apply(bus, FILE, strict=True)] == ["topics"] * 3
+        *_, left = (await plan_of(bus, FILE)).differences
+        assert str(left).startswith("groups.billing: left to its worker")
+        assert "'theirs'" in left.text
+        assert not await passes(bus, FILE, strict=False)
+        await bus.create_topic("theirs")
+        await apply(bus, FILE)
+        assert await passes(bus, FILE, strict=False)
+
+
+async def test_a_group_stays_as_it_is_while_its_new_topic_is_missing(worker):
+    async with empty_cluster() as bus:
+        worker(ack_timeout=10)
+        await apply(bus, FILE)
+        worker("theirs")
+        assert await apply(bus, FILE, strict=True) == []
+
+
+@pytest.mark.parametrize(
+    ("entry", "options", "problem"),
+    [
+        ('[groups.a]\ntopics = "theirs"', {}, "groups.a.topics: neither"),
+        ('[routes.a]\ntopics = "theirs"\nto = "orders"', {}, "routes.a.topics: neither"),
+        ('[schedules.a]\ntopic = "theirs"\nevery = "1h"\nvalue = "x"', {}, "schedules.a.topic: neither"),
+        ("", {"dead_letter": "dead"}, r"add \[topics.dead\]"),
+        ("", {"ordering": "key"}, "cannot change"),
+    ],
+)
+async def test_a_missing_topic_of_a_handler_excuses_no_other_mistake(worker, entry, options, problem):
+    async with empty_cluster() as bus:
+        worker()
+        await apply(bus, FILE)
+        worker("theirs", **options)
+        with pytest.raises(ConfigurationError, match=problem):
+            await planned(bus, FILE + entry)
+
+
+async def test_a_worker_may_only_relay(worker):
+    worker()
+    sys.modules["shop_worker"].bus = relay = holdfast.connect_sync("127.0.0.1:1", lazy=True)
+    relay.include(Database(sessionmaker(), MetaData()))
+    async with empty_cluster() as bus:
+        assert len(await apply(bus, FILE)) == 3

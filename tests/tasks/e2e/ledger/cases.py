@@ -300,11 +300,13 @@ def test_a_misspelt_topic_fails_a_test_that_does_not_settle(db):
         publish("boked", "text")
 
 
-def test_a_handler_of_a_topic_that_the_setup_lacks_fails_the_test(db, settings, tmp_path):
+def test_a_handler_of_a_topic_that_the_setup_lacks_gets_a_warning(db, settings, tmp_path, caplog):
     (tmp_path / "bus.toml").write_text(settings.HOLDFAST["SETUP"].read_text().replace("notes", "nots"))
     settings.HOLDFAST = {"SETUP": tmp_path / "bus.toml"}
-    with pytest.raises(FailedPreconditionError, match="note reads topic 'notes'"), project_test_bus():
-        pass
+    with project_test_bus() as test:
+        test.settle()
+        assert test.client.topic("notes").partitions == 3
+    assert "note reads topic 'notes'" in caplog.text
 
 
 def test_handlers_of_one_group_each_get_their_type_once(django_bus):
