@@ -34,6 +34,7 @@ from holdfast.errors import (
     InternalError,
     InvalidArgumentError,
     OutcomeUnknownError,
+    OverloadedError,
     UnknownPartitionError,
 )
 from holdfast.records import Headers, encode_batch, partition_for
@@ -125,6 +126,8 @@ class Appender:
         self._sequences: dict[int, int] = {}
         self._turns = count(self._producer_id)
         self._leader: Endpoint | None = None
+        #: Near a limit, the brokers ask for a pause. This is the event loop's time at which it ends.
+        self._paused_until = 0.0
         self.done = self.doubtful = self.repeated = 0
 
     @property
@@ -239,7 +242,9 @@ class Appender:
             MalformedBatchError: a record does not fit the wire.
             FailedPreconditionError: idempotency keys for a topic that takes none.
         """
-        request = bus_pb2.PublishRequest(topic=self._topic, priority=self._priority)
+        # Without `takes_refusals`, a broker at a limit holds the request until its deadline, and never gets
+        # to name that limit.
+        request = bus_pb2.PublishRequest(topic=self._topic, priority=self._priority, takes_refusals=True)
         now = self._connection.effects.wall_us()
         for partition, records in groups.items():
             headers = [record.headers + self._headers for record in records]
@@ -271,6 +276,9 @@ class Appender:
 
     async def _answer(self, groups: Groups) -> bus_pb2.PublishResponse:
         """Send records in one request, count them, and return the answer."""
+        now = asyncio.get_running_loop().time
+        if (pause := self._paused_until - now()) > 0:
+            await asyncio.sleep(pause)
         request = self._request(groups)
         call = asyncio.create_task(self._deliver(request, sum(map(len, groups.values()))))
         try:
@@ -283,6 +291,7 @@ class Appender:
             await settle([call])
             raise
         self._count(request, groups)
+        self._paused_until = now() + response.pause_ms / 1000
         return response
 
     def _count(self, request: bus_pb2.PublishRequest, groups: Groups) -> None:
@@ -302,6 +311,7 @@ class Appender:
         until = loop.time() + self._timeout
         backoff = self._connection.backoff()
         uncertain = False
+        refusal: HoldfastError | None = None
         while True:
             began = loop.time()
             self.doubtful = records
@@ -325,10 +335,13 @@ class Appender:
             if uncertain and not request.producer_id:
                 # Stop retrying after the key TTL, because brokers would then store a duplicate.
                 until = min(until, began + self._key_seconds)
+            # The deadline may cut the last attempt short. The refusal before it is then the real cause.
+            cause = refusal if refusal and isinstance(error, DeadlineExceededError) else error
+            refusal = error if isinstance(error, OverloadedError) else None
             delay = backoff.delay(error)
             if loop.time() + delay >= until:
                 raise DeadlineExceededError(
-                    f"topic {self._topic}: no acknowledgement within {self._timeout:g} s: {error.message}"
+                    f"topic {self._topic}: no acknowledgement within {self._timeout:g} s: {cause.message}"
                 )
             await asyncio.sleep(delay)
 

@@ -214,3 +214,28 @@ async def test_concurrent_calls_with_and_without_idempotency_keys_store_each_rec
     appending, keyed = appender(broker), Event(b"k", idempotency_key=b"1")
     await asyncio.gather(*[appending.append([Event(value), keyed]) for value in (b"a", b"b")])
     assert broker.stored == [b"a", b"k", b"b"]
+
+
+@pytest.mark.slow
+def test_publish_names_the_backlog_limit_that_holds_it_up(commands):
+    commands("topic create orders --backlog ledger=10")
+
+    @commands.bus.subscriber("orders", group="ledger")
+    async def hang(_: int):
+        await commands.test.clock.sleep(999)
+
+    commands.bus.publish_many("orders", range(12))
+    commands.test.advance(3)
+    printed = commands("publish orders 1 --timeout 0.5", status=1).err
+    assert "ledger" in printed
+    assert "limit" in printed
+
+
+async def test_the_next_request_waits_for_the_pause_that_the_broker_asks_for():
+    broker, times = Broker(), []
+    broker.before = lambda _: times.append(asyncio.get_running_loop().time())
+    broker._publish = lambda _: bus_pb2.PublishResponse(pause_ms=20)
+    appending = appender(broker)
+    for _ in range(2):
+        await appending.append(events(1))
+    assert times[1] - times[0] > 0.019

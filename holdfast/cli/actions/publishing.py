@@ -118,8 +118,10 @@ def _progress(appender: Appender, source: Source, skipped: int) -> str:
     if not appender.done and not appender.doubtful:
         return ""
     text = f"published {counted(appender.done, 'record')}" if appender.done else "no record was acknowledged"
+    if appender.doubtful:
+        doubtful = counted(appender.doubtful, "more record" if appender.done else "record")
+        text += f", but {doubtful} may be stored already"
     if source.name:
         text += f"; --skip {skipped + appender.done} publishes the rest"
-    if appender.doubtful:
-        text += f", whose first {counted(appender.doubtful, 'record')} may be stored already"
+        text += ", and may repeat those" if appender.doubtful else ""
     return text
