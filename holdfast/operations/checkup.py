@@ -116,7 +116,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     ]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += islice(findings.of_retention(failing), limit)
-        found += findings.of_groups(behind, failing, stuck, on_time, now, limit)
+        counts = {name: it.stuck for name, it in diagnoses.items()}
+        found += findings.of_groups(behind, failing, stuck, on_time, now, limit, counts)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
     found += [*islice(findings.of_replays(replays, now), limit), *of_readings(activity, limit)]
     found += [*of_outboxes(activity, limit), *findings.of_totals(activity)]

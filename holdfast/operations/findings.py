@@ -252,12 +252,14 @@ def of_groups(
     on_time: frozenset[str],
     now: datetime,
     limit: int,
+    stuck_counts: dict[str, int],
 ) -> Iterator[Finding]:
     """Yield the findings about missed records, stuck keys, failing filters, late groups and dead letters.
 
     Args:
         stuck: the record that has been stuck longest, for the groups that were examined.
         on_time: the groups whose old records need nobody.
+        stuck_counts: the number of stuck records in each group, where it is known.
     """
     for name, use in sorted(failing.near_pauses.items()):
         title = f"Waiting records are filling a partition of group {name}"
@@ -274,6 +276,8 @@ def of_groups(
         title = (
             f"{what} has been stuck in {name} for {duration(max(1, (now - record.since).total_seconds()))}"
         )
+        if stuck_counts.get(name, 0) > 1:
+            title += f" (one of {stuck_counts[name]:,} stuck records)"
         look = command("group retries" if record.retry else "group describe", name)
         if record.retry is None:
             advice = (

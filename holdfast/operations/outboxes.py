@@ -37,7 +37,8 @@ def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
     for table, database, topic, rows, _ in [each for each in activity.outboxes if each[3]][:limit]:
         title = f"Outbox {_name(table, database)} has set aside {counted(rows, 'row')} for topic {topic!r}"
         advice = (
-            "The table's column `failed` has the cause. Fix it and call outbox.resend(), or delete the rows."
+            "The table's column `failed` has the cause. Fix it, call database.resend(db) and commit, or "
+            "delete the rows. Django and the plain outboxes have their own resend."
         )
         yield Finding("outbox_set_aside", "warn", title, advice, ("topics",))
 

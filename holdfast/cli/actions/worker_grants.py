@@ -62,8 +62,8 @@ async def plan_grants(
     if excess:
         note(
             f"warning: the grants also let {identity} read {', '.join(excess)}, which is more than group "
-            f"{group} reads. To avoid that, give the group named topics or narrower patterns, and remove "
-            "the wider grants with `holdfast auth disallow`"
+            f"{group} reads. To avoid that, give the group named topics or narrower patterns, run this "
+            "command again, and then remove the wider grants with `holdfast auth disallow`"
         )
     grants = [Grant(identity, "consume", f"group:{group}")]
     grants += [Grant(identity, "consume", f"topic:{name.replace('?', '*')}") for name in topics]

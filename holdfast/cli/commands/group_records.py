@@ -98,14 +98,17 @@ def retries(
     from holdfast.cli.output.groups import describe_retries, retry_dict
     from holdfast.operations.records import Labeller, Labels
 
-    async def look(bus: holdfast.Client) -> tuple[list[holdfast.RetryingRecord], list[Labels]]:
+    async def look(bus: holdfast.Client) -> tuple[list[holdfast.RetryingRecord], list[Labels], bool]:
         found = await bus.retries(name, parked=parked, limit=limit, replay=replay, timeout=session.timeout)
-        labeller = Labeller(bus)
-        return found, [await labeller.read(name, each) for each in found[: 0 if wants_json() else _LABELLED]]
+        if not found or wants_json():
+            return found, [], False
+        labeller, definition = Labeller(bus), (await bus.group(name, timeout=session.timeout)).definition
+        labels = [await labeller.read(name, each) for each in found[:_LABELLED]]
+        return found, labels, bool(definition and definition.dead_letter)
 
-    records, labels = session.call(look)
+    records, labels, has_topic = session.call(look)
     empty = Note(f"no records of {name} {'are parked' if parked else 'wait'}")
-    text = describe_retries(records, labels, name, replay) if records else empty
+    text = describe_retries(records, labels, name, replay, has_dead_letters=has_topic) if records else empty
     return Result(list(map(retry_dict, records)), text)
 
 

@@ -146,6 +146,8 @@ def describe_retries(
     labels: Sequence[Labels] = (),
     group: str = "GROUP",
     replay: str | None = None,
+    *,
+    has_dead_letters: bool = True,
 ) -> Iterator[Text]:
     """Yield a table of retrying and parked records. ``labels`` belong to the first records."""
     yield Table(
@@ -167,7 +169,8 @@ def describe_retries(
     # A table with one record needs no placeholder.
     only = format_place(records[0].topic, records[0].partition, records[0].offset)
     retry = command("group retry", group, only if len(records) == 1 else "RECORD", replay=replay)
-    yield Note(f"to act on a record, run this, or put dead-letter or discard in place of retry: {retry}")
+    others = "dead-letter or discard" if has_dead_letters else "discard"
+    yield Note(f"to act on a record, run this, or put {others} in place of retry: {retry}")
 
 
 def _tracebacks(records: list[RetryingRecord]) -> Iterator[Note]:
