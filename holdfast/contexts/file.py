@@ -181,8 +181,11 @@ def find(given: Target, context: str | None, environment: Mapping[str, str]) -> 
     Raises:
         ConfigurationError: there is no such context, or contexts cannot be read.
     """
-    if context == "":
-        return given
+    return given if context == "" else find_chosen(given, context, environment).or_local()
+
+
+def find_chosen(given: Target, context: str | None, environment: Mapping[str, str]) -> Target:
+    """Do what ``find`` does, but leave the addresses open if the user has chosen none."""
     file = ContextFile.of(environment)
     around = from_environment(environment)
     if context is not None:
@@ -192,7 +195,7 @@ def find(given: Target, context: str | None, environment: Mapping[str, str]) -> 
         return found.completed_by(file.read().get(named))
     if found.endpoints is None:
         found = found.completed_by(file.read().current_target)
-    return found.or_local()
+    return found
 
 
 def _variable(name: str) -> str:

@@ -14,6 +14,8 @@ from holdfast.cli.framework import session
 from holdfast.cli.output import printing
 from holdfast.contexts.target import LAUNCHER, PROJECT, Target
 from holdfast.errors import FailedPreconditionError
+from holdfast.rpc.access import policy
+from holdfast.testing import embedded_broker_sync
 from holdfast.text.advice_log import advice_logger, logging_for
 from holdfast.text.printed_commands import find_commands
 from holdfast.text.shell import command, quoted
@@ -243,3 +245,56 @@ def test_the_refusal_of_a_protected_topic_says_how_to_protect_it_again(run):
         run(line)
     topic = run.bus.topic("orders")
     assert (topic.protected, topic.retention_ms) == (True, 3_600_000)
+
+
+@pytest.mark.parametrize("need", [policy.Need("publish", "topic", "orders"), policy.SOME_GRANT])
+@pytest.mark.parametrize(
+    ("way", "ending"), [("--context staging", "--context ADMIN_CONTEXT"), ("-e a:1", "--endpoint a:1")]
+)
+def test_advice_for_an_administrator_lacks_the_refused_context(run, monkeypatch, need, way, ending):
+    message = policy.refusal("billing", need).message
+    assert refusal(run, monkeypatch, message, f"topic list {way}") == f"{message} {ending}"
+
+
+@pytest.mark.parametrize(("address", "ending"), [(None, "--context staging"), ("a:1", "--endpoint a:1")])
+def test_the_last_line_of_a_worker_names_the_cluster_of_its_program(run, monkeypatch, address, ending):
+    def fail(load, *_, **__):
+        load()
+        raise FailedPreconditionError("holdfast group delete billing")
+
+    monkeypatch.setenv("HOLDFAST_CONTEXT", "staging")
+    monkeypatch.setattr("holdfast.cli.commands.worker.load_client", lambda _: holdfast.connect(address))
+    monkeypatch.setattr("holdfast.integrations.running.command.run_worker", fail)
+    assert f"holdfast group delete billing {ending} [" in run("run app:bus", status=1).err
+
+
+@pytest.mark.slow
+def test_vacuum_keeps_the_context_of_the_environment(run, monkeypatch, tmp_path):
+    with embedded_broker_sync(tmp_path / "data"):
+        pass
+    monkeypatch.setenv("HOLDFAST_CONTEXT", "staging")
+    assert "`holdfast cluster status --context staging`" in run(f"vacuum --data-dir {tmp_path}/data").err
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("dead_letter", [None, "dead"])
+def test_retries_offer_a_dead_letter_only_to_a_group_that_has_such_a_topic(run, dead_letter):
+    @run.bus.subscriber("orders", group="billing", dead_letter=dead_letter)
+    async def park(_: bytes):
+        raise holdfast.ParkRecord
+
+    run.bus.publish("orders", b"1")
+    run.test.settle()
+    assert ("put dead-letter" in run("group retries billing").err) == bool(dead_letter)
+
+
+@pytest.mark.slow
+def test_doctor_counts_the_other_stuck_records_of_a_group(run):
+    @run.bus.subscriber("orders", group="billing", ordering="key")
+    async def fail(_: bytes):
+        raise ValueError
+
+    for key in "abc":
+        run.bus.publish("orders", b"1", key=key)
+    run.test.advance(120)
+    assert "(one of 3 stuck records)" in run("doctor", status=3).out

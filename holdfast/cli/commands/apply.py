@@ -63,6 +63,7 @@ def apply(
         return _export(session, names or ["*"])
     from holdfast.apply import plan
     from holdfast.apply.file import SetupFiles
+    from holdfast.cli.framework.pinning import keeping_cluster
     from holdfast.testing.scratch import scratch_like
 
     async def prepare(bus: Client) -> tuple[plan.Plan, str]:
@@ -70,7 +71,9 @@ def apply(
         found = await plan.plan(bus, setup, scratch_like, authorise=not check, strict=strict, names=surveyed)
         return found, cluster_in_words((await bus.status()).cluster_id, session.endpoints)
 
-    setup, shown = SetupFiles(*files), ", ".join(map(str, files))
+    with keeping_cluster(session.endpoints):
+        setup = SetupFiles(*files)
+    shown = ", ".join(map(str, files))
     (changes, left), cluster = session.call(prepare)
     if not setup.entries:
         note(f"warning: {shown} has no entries")

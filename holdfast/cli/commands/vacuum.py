@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from holdfast.cli.framework.command import command
+from holdfast.cli.framework.options import CONNECTS
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result
 from holdfast.common.portability import require_broker_system
@@ -33,6 +34,7 @@ def vacuum(
     from holdfast.storage.data_directory import check_tidy, disk_bytes
     from holdfast.storage.identity import open_existing
 
+    CONNECTS.set(True)  # The command calls no broker, but its advice is about the broker's cluster.
     try:
         with open_existing(data_dir) as (store, _, node_id), ProgressBar("vacuum", at_once=True) as bar:
             before = disk_bytes(store.path)

@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 
 import typer
 
+import holdfast
 from holdfast.cli.framework.loading import load_client
 from holdfast.cli.framework.options import CONTEXT
 from holdfast.cli.framework.times import parse_seconds
@@ -86,7 +87,7 @@ def run(
     if CONTEXT.get():
         note(f"warning: --context is ignored: {_way_to_cluster(again, '', CONTEXT.get())}")
     if not reload:
-        load = partial(load_client, target)
+        load = partial(_load, target)
         raise typer.Exit(
             run_worker(
                 load,
@@ -110,6 +111,14 @@ def run(
         # Under `manage.py holdfast`, each new process has to load Django too.
         function, before = "django.core.management.execute_from_command_line", [sys.argv[0], "holdfast"]
     run_reloading(function, [*before, "run", target, *options], grace)
+
+
+def _load(target: str) -> holdfast.Client | holdfast.SyncClient:
+    from holdfast.cli.framework.pinning import advise_for
+
+    bus = load_client(target)
+    advise_for((bus._client if isinstance(bus, holdfast.SyncClient) else bus)._endpoints)
+    return bus
 
 
 def _way_to_cluster(command: str, addresses: str, context: str | None) -> str:

@@ -3,25 +3,33 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from holdfast.cli.framework.options import CONNECTS, CONTEXT, ENDPOINTS, REPLAY
+from holdfast.cli.framework.options import CONNECTS, CONTEXT, ENDPOINTS, PINNED, REPLAY
 from holdfast.text.shell import quoted
 
+#: Brokers of all releases introduce a command that the caller may not run with these words.
+_FOR_ADMINISTRATOR = re.compile(r"[Aa]n administrator can [a-z ]+: $")
 
-def addressed(tree_of: Callable[[str], Any], words: Sequence[str]) -> str | None:
+
+def addressed(tree_of: Callable[[str], Any], words: Sequence[str], before: str) -> str | None:
     """Return a printed command with the user's way to the cluster, or None if it needs none.
 
     Args:
         tree_of: returns a tree of commands that includes the one of this name.
         words: the command's words after `holdfast`, with their quotes.
+        before: the text that precedes the command.
     """
     from holdfast.contexts.target import LAUNCHER
 
     launcher, chosen, replay = LAUNCHER.get(), chosen_options(), REPLAY.get()
     if not (launcher or chosen or replay):
         return None
+    if _FOR_ADMINISTRATOR.search(before) and (launcher or "--context" in chosen):
+        # The user's context or project has the credentials that the brokers have just refused.
+        chosen = {"--context": "ADMIN_CONTEXT"}
     command, arguments = resolve(tree_of(words[0]), words)
     if is_name(command, arguments) or not any(each.name == "endpoints" for each in command.params):
         return None
@@ -43,6 +51,9 @@ def chosen_options() -> dict[str, str]:
     """Return the options that name the cluster which the user has chosen, by option or by variable."""
     from holdfast.contexts.target import PROJECT
 
+    if pinned := PINNED.get():
+        _, options = pinned
+        return dict(options)
     context, endpoints = CONTEXT.get(), ENDPOINTS.get()
     # As in `find_target`, the variables yield to --context and to a Django project. The advice of a command
     # that calls no cluster, such as `up`, is not about the variables' cluster.

@@ -28,7 +28,9 @@ CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
 ENDPOINTS: ContextVar[str] = ContextVar("endpoints", default=_NOT_GIVEN)
 #: The value of ``--replay``, which printed commands repeat.
 REPLAY: ContextVar[str | None] = ContextVar("replay", default=None)
-#: Whether the running command calls a cluster.
+#: The cluster that a command has chosen before it imported the user's code, and the options that name it.
+PINNED: ContextVar[tuple[Target, dict[str, str]] | None] = ContextVar("pinned", default=None)
+#: Whether the running command works on the cluster that the environment's variables name.
 CONNECTS = ContextVar("connects", default=False)
 
 
@@ -160,7 +162,10 @@ def find_target(endpoints: str) -> tuple[list[str], Target]:
 
     given = Target(endpoints=None if endpoints == _NOT_GIVEN else endpoints)
     project = None if CONTEXT.get() else PROJECT.get()
-    target = given.completed_by(project) if project else find(given, CONTEXT.get(), os.environ)
+    if pinned := PINNED.get():
+        target, _ = pinned
+    else:
+        target = given.completed_by(project) if project else find(given, CONTEXT.get(), os.environ)
     found = target.endpoints or ""
     return split_endpoints(found if isinstance(found, str) else ",".join(found)), target
 

@@ -30,8 +30,11 @@ from holdfast.text.time_text import epoch_us, format_time
 _GLUE = "\ue000"
 #: This finds the start of a shell command, either at the start of a line or after a colon.
 _COMMAND = re.compile(rf"(?:^|(?<=: ))(?:[^\s`({_GLUE}]+{_GLUE}|export [A-Z])")
-#: Takes the words of a printed command, and returns the command for the user's cluster, or None to keep it.
-ADDRESSER: ContextVar[Callable[[Sequence[str]], str | None]] = ContextVar("addresser", default=lambda _: None)
+#: Takes the words of a printed command and the text before it, and returns the command for the user's
+#: cluster, or None to keep it.
+ADDRESSER: ContextVar[Callable[[Sequence[str], str], str | None]] = ContextVar(
+    "addresser", default=lambda *_: None
+)
 
 
 class Verbatim(str):
@@ -141,7 +144,7 @@ def for_pasting(text: str, *, space: str = " ") -> str:
     """
     line = plain(text)
     for start, end, words in reversed([] if isinstance(text, Verbatim) else list(find_commands(line))):
-        command = ADDRESSER.get()(words) or line[start:end]
+        command = ADDRESSER.get()(words, line[:start]) or line[start:end]
         line = line[:start] + command.replace(" ", space) + line[end:]
     return line
 
