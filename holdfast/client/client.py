@@ -58,6 +58,7 @@ from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.feature_level import level_of
 from holdfast.client.transport.survey import Survey
+from holdfast.common.coroutines import mark_coroutine_function
 from holdfast.common.opening import OPENER
 from holdfast.common.snapshots import snapshot
 from holdfast.contexts.file import find
@@ -197,6 +198,7 @@ class Client(
 
     # -- publishing --------------------------------------------------------------
 
+    @mark_coroutine_function
     def publish(
         self,
         topic: str,

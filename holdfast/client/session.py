@@ -78,8 +78,8 @@ class Session:
         if running is not None or threading.get_ident() != self._thread:
             raise FailedPreconditionError(
                 "this client belongs to the event loop in which it was opened, and was called from another "
-                "thread or loop: use holdfast.connect_sync there, or asyncio.run_coroutine_threadsafe. "
-                "For FastAPI's TestClient, use TestBus.wrap"
+                "thread or loop: use holdfast.connect_sync there. In FastAPI, declare the view or the "
+                "background task with async def. For FastAPI's TestClient, use TestBus.wrap"
             )
 
     async def close(self, *, failed: bool = False) -> None:

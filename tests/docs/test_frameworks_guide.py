@@ -1,0 +1,131 @@
+"""The examples of "Web frameworks and forks" run as they are printed."""
+
+import asyncio
+import json
+import os
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from types import SimpleNamespace
+
+import pytest
+import sqlalchemy as sa
+from fastapi import BackgroundTasks, FastAPI
+from httpx import ASGITransport, AsyncClient
+
+import holdfast
+from holdfast.integrations.sqlalchemy import Database
+from holdfast.testing import TestBus
+from tests.docs.guide import blocks, run_block
+
+pytestmark = pytest.mark.slow
+
+
+@dataclass
+class OrderPlaced:
+    customer: str
+    cents: int
+
+
+async def run(heading, **names):
+    usual = {"bus": holdfast.connect(), "Database": Database, "OrderPlaced": OrderPlaced}
+    return SimpleNamespace(**await run_block(blocks("build/frameworks.md", heading)[-1], **usual | names))
+
+
+async def deliver_twice(bus):
+    """Relay the outbox, deliver its events twice, and return them."""
+    async with TestBus(bus, patience=60) as test:
+        test.create_topic("orders", idempotency_ttl="1d")
+        await test.advance(10)
+        await bus.seek_group("billing", to="earliest")
+        await test.advance(10)
+        assert len(test.calls("billing")) >= 2
+        return [json.loads(each.value) for each in test.records("orders")]
+
+
+@pytest.fixture
+def engine(tmp_path):
+    made = sa.create_engine(f"sqlite:///{tmp_path}/db")
+    yield made
+    made.dispose()
+
+
+async def test_a_background_task_publishes():
+    page = await run("FastAPI", app=FastAPI(), BackgroundTasks=BackgroundTasks)
+    web = AsyncClient(transport=ASGITransport(page.app), base_url="http://test")
+    async with TestBus(page.bus) as test, web:
+        test.create_topic("visits", 1)
+        await web.post("/visits?page=home")
+        assert isinstance(page.bus.publish("visits", "not awaited"), asyncio.Future)
+        await test.settle()
+        assert [each.value for each in test.records("visits")] == [b"home", b"not awaited"]
+
+
+async def test_sqlmodel(engine):
+    from sqlmodel import Field, Session, SQLModel
+
+    class Account(SQLModel, table=True):
+        name: str = Field(primary_key=True)
+        cents: int = 0
+
+    class Order(SQLModel, table=True):
+        id: int | None = Field(None, primary_key=True)
+        customer: str
+        cents: int
+
+    page = await run("SQLModel", engine=engine, Account=Account)
+    page.bus.include(page.database)
+    SQLModel.metadata.create_all(engine)
+    with Session(engine) as db:
+        db.add_all([account := Account(name="ada"), order := Order(customer="ada", cents=5)])
+        for _ in ("new", "expired"):
+            page.database.put(db, "orders", order)
+            db.commit()
+        assert await deliver_twice(page.bus) == [{"id": 1, "customer": "ada", "cents": 5}] * 2
+        assert account.cents == 10
+
+
+async def test_flask_sqlalchemy(engine):
+    from flask import Flask
+    from flask_sqlalchemy import SQLAlchemy
+
+    app, failures = Flask("shop"), [ValueError("after the commit")]
+    app.config["SQLALCHEMY_DATABASE_URI"] = engine.url
+    db = SQLAlchemy(app)
+
+    class Invoice(db.Model):
+        id = sa.Column(sa.Integer, primary_key=True)
+        cents = sa.Column(sa.Integer)
+
+    def create_invoice(order):
+        db.session.add(Invoice(cents=order.cents))
+        db.session.commit()
+        assert Invoice.query.count() == 1
+        if failures:
+            raise failures.pop()
+
+    page = await run("Flask-SQLAlchemy", app=app, db=db, create_invoice=create_invoice)
+    page.bus.include(page.database)
+    with app.app_context():
+        db.create_all()
+        page.database.put(db.session, "orders", OrderPlaced("ada", 5))
+        db.session.commit()
+    await deliver_twice(page.bus)
+    with engine.connect() as connection:
+        assert (connection.scalars(sa.select(Invoice.cents)).all(), failures) == ([5], [])
+
+
+async def test_an_engine_that_is_created_in_the_lifespan(engine, monkeypatch):
+    base, billed = SimpleNamespace(metadata=sa.MetaData()), []
+    heading = "An engine that is created in the lifespan"
+    page = await run(heading, Base=base, os=os, asynccontextmanager=asynccontextmanager)
+    monkeypatch.setenv("DATABASE_URL", str(engine.url.set(drivername="sqlite+aiosqlite")))
+
+    @page.bus.subscriber("orders", group="billing", once=page.database)
+    async def bill(order: OrderPlaced, db):
+        billed.append(await db.scalar(sa.select(sa.literal(order.cents))))
+
+    with engine.begin() as connection:
+        base.metadata.create_all(connection)
+        page.database.put(connection, "orders", OrderPlaced("ada", 5))
+    await deliver_twice(page.bus)
+    assert billed == [5]
