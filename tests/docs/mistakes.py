@@ -68,6 +68,8 @@ class Shop:
         self.topic, self.group, self.dead = f"{name}.orders", f"{name}.billing", f"{name}.dead"
         #: What a reader puts in place of the page's words in capitals.
         self.words = {"TOPIC": self.topic, "GROUP": self.group, "DEAD_TOPIC": self.dead, "INBOX": self.group}
+        #: If a test sets this, the handler calls it with each order that it books, inside the transaction.
+        self.on_booked = lambda _: None
         caplog.set_level(logging.INFO, "holdfast")
 
     async def open(self, db, inbox_class):
@@ -110,6 +112,7 @@ class Shop:
                 if (not inbox or marks.begin(self.db, record)) and not bug(order["n"]):
                     row = (ledger, order["n"], *record[:3], datetime.now(UTC).timestamp())
                     self.db.execute(f"INSERT INTO booked VALUES {row}")
+                    self.on_booked(order["n"])
                 self.db.commit()
             finally:
                 self.db.rollback()

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import json
 import re
 import shlex
 import sqlite3
@@ -18,6 +19,7 @@ import holdfast
 from holdfast.chaos import postgres
 from holdfast.chaos.ports import free_ports
 from holdfast.inbox import PostgresInbox, SqliteInbox
+from holdfast.outbox import PostgresOutbox, SqliteOutbox
 from tests.docs.mistakes import BLOCKS, PAGE, PARKED, Shop, a_second_later, fill, now, times_of
 from tests.support.waiting import eventually
 
@@ -97,7 +99,24 @@ async def test_a_rebuild_counts_a_redriven_record_once(shop):
 )
 async def test_a_bad_deploy(shop, is_rolling, caplog):
     (example, *statements, discard, seek), earlier = BLOCKS["A bad deploy"], shop.booked()
-    if isinstance(shop.db, sqlite3.Connection):
+    *deletions, withdraw = BLOCKS["The events of a bad deploy"]
+    is_sqlite, events = isinstance(shop.db, sqlite3.Connection), f"{shop.name}.invoices"
+    outbox = SqliteOutbox() if is_sqlite else PostgresOutbox()
+
+    async def relay(wanted=lambda _: True):
+        rows = [row for row in outbox.take(shop.db, 500, ["other"]) if wanted(json.loads(row.value)["n"])]
+        await shop.bus.publish_many(events, [row.value for row in rows])
+        outbox.finish(shop.db, [row.identity for row in rows], {})
+
+    # At the deploy, the good events of the old release still wait in the outbox.
+    await shop.bus.create_topic(events)
+    outbox.create(shop.db)
+    shop.on_booked = lambda n: outbox.put(shop.db, events, {"n": n})
+    for n in earlier:
+        shop.on_booked(n)
+    outbox.put(shop.db, "other", b"\xff is no JSON")
+    shop.db.commit()
+    if is_sqlite:
         in_sqlite = re.search("With SQLite, write `(.*?)`", PAGE)[1]
         statements = [each.replace("'TIME'", in_sqlite) for each in statements]
     await shop.publish(20)
@@ -116,14 +135,21 @@ async def test_a_bad_deploy(shop, is_rolling, caplog):
         await shop.work()
         await shop.publish(10)
 
+    await relay(lambda n: n % 2)  # The topic and the outbox now each have good and bad events.
     own_rows = f"(topic, part, off) IN ({marked})" if is_rolling else f"at >= {since}"
-    shop.db.execute(f"DELETE FROM booked WHERE {own_rows}")
+    undone = shop.db.execute(f"DELETE FROM booked WHERE {own_rows} RETURNING n").fetchall()
     shop.db.execute(forget)
     shop.db.commit()
     assert shop.booked() == earlier
     await shop.follow(discard + seek, TIME=time, POSITION=position)
+    words = {"EVENTS": events, "FIELD": "n", "IDS": ", ".join(str(n) for (n,) in undone), "TIME": time}
+    assert 0 < shop.db.execute(fill(deletions[is_sqlite], **words)).rowcount < len(undone)
+    shop.db.commit()
+    await shop.follow(withdraw, **words)
     await shop.check()
     assert await letters(shop) == []
+    await relay()
+    assert sorted(await shop.stored(events)) == shop.published
 
 
 @pytest.mark.parametrize("mistake", ["seek GROUP --to latest", "seek GROUP --to earliest", "delete GROUP"])
