@@ -1,9 +1,13 @@
 """The examples of the guide to retries do what the page says."""
 
+import json
+from unittest.mock import AsyncMock
+
 import pytest
 
 import holdfast
 from holdfast import Outcome, Retry, Verdict
+from holdfast.testing import TestBus
 
 from .guide import blocks, run_block
 
@@ -135,3 +139,18 @@ def test_the_commands_list_redrive_and_discard(commands):
         commands(line.partition("#")[0])
     assert [each.value for each in commands.test.records("orders")[3:]] == [b"cents"]
     assert list(bus.dead_letters("orders.dead")) == []
+
+
+@pytest.mark.slow
+async def test_a_handler_of_dead_letters_gets_their_errors():
+    (code,) = blocks("build/retries.md", "React to a final failure")
+    async with TestBus() as test:
+
+        @test.subscriber("orders", group="billing", dead_letter="orders.dead")
+        async def bill(order: str):
+            raise holdfast.RejectRecord("no card")
+
+        names = await run_block(code, bus=test, json=json, mark_as_failed=AsyncMock())
+        await test.publish("orders", "x", key="ada")
+        await test.advance(1)
+    names["mark_as_failed"].assert_awaited_once_with(b"ada", ["no card"])
