@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -17,10 +18,19 @@ ROOT = Path(__file__).resolve().parents[2]
 INSTALL = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
 #: This package is published only as source, but it is pure Python.
 WITHOUT_WHEEL = "pysyncobj"
+WITH_SQLALCHEMY = [
+    "tests/database",
+    "--ignore=tests/database/e2e",
+    "tests/outbox/test_sqlalchemy_sessions.py",
+]
 #: These tests run again on the newest release of a package whose private or experimental parts we use.
 ON_THE_NEWEST = {
     "grpcio": ["tests/client/e2e/test_programs.py", "tests/handlers/e2e/test_child_processes.py"],
     "jsonschema-rs": ["tests/schemas", "--ignore=tests/schemas/e2e", "-m", "not release"],
+    "sqlalchemy": WITH_SQLALCHEMY,
+    # If the driver's tests were not collected, pytest would fail for lack of a match.
+    "asyncpg": ["tests/database", "-k", "asyncpg"],
+    "psycopg2-binary": ["tests/database", "-k", "psycopg2"],
 }
 
 
@@ -61,7 +71,19 @@ def test_no_upper_bound_keeps_users_from_a_newer_release(tmp_path):
 
 @pytest.mark.parametrize("package", ON_THE_NEWEST)
 def test_holdfast_works_on_the_newest_release(package, tmp_path):
-    subprocess.run([*INSTALL, "--no-deps", "--only-binary=:all:", "--target", tmp_path, package], check=True)
-    environment = os.environ | {"PYTHONPATH": str(tmp_path)}
-    command = [sys.executable, "-m", "pytest", "-q", *ON_THE_NEWEST[package]]
-    subprocess.run(command, cwd=ROOT, env=environment, check=True)
+    run_with(package, ON_THE_NEWEST[package], tmp_path)
+
+
+def test_holdfast_works_on_the_lowest_sqlalchemy(tmp_path):
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    (allowed,) = extras["sqlalchemy"]
+    run_with(allowed.replace(">=", "=="), WITH_SQLALCHEMY, tmp_path)
+
+
+def run_with(requirement, tests, folder):
+    """Run tests with a package that hides the installed one."""
+    subprocess.run(
+        [*INSTALL, "--no-deps", "--only-binary=:all:", "--target", folder, requirement], check=True
+    )
+    environment = os.environ | {"PYTHONPATH": str(folder)}
+    subprocess.run([sys.executable, "-m", "pytest", "-q", *tests], cwd=ROOT, env=environment, check=True)
