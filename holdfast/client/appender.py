@@ -335,8 +335,9 @@ class Appender:
             if uncertain and not request.producer_id:
                 # Stop retrying after the key TTL, because brokers would then store a duplicate.
                 until = min(until, began + self._key_seconds)
-            # The deadline may cut the last attempt short. The refusal before it is then the real cause.
-            cause = refusal if refusal and isinstance(error, DeadlineExceededError) else error
+            # The deadline may cut the last attempt short, even in its search for the leader. A refusal just
+            # before that attempt is then the real cause.
+            cause = refusal or error
             refusal = error if isinstance(error, OverloadedError) else None
             delay = backoff.delay(error)
             if loop.time() + delay >= until:

@@ -18,7 +18,9 @@ from holdfast.errors import (
     FailedPreconditionError,
     HoldfastError,
     InternalError,
+    NoLeaderError,
     OutcomeUnknownError,
+    OverloadedError,
     RecordTooLargeError,
     UnknownPartitionError,
 )
@@ -239,3 +241,18 @@ async def test_the_next_request_waits_for_the_pause_that_the_broker_asks_for():
     for _ in range(2):
         await appending.append(events(1))
     assert times[1] - times[0] > 0.019
+
+
+@pytest.mark.parametrize("error", [DeadlineExceededError, NoLeaderError])
+async def test_an_attempt_that_the_deadline_cuts_short_does_not_hide_the_refusal(error, monkeypatch):
+    broker, loop = Broker(), asyncio.get_running_loop()
+
+    def fail(number, now=loop.time):
+        if number == 1:
+            raise OverloadedError("the backlog limit")
+        monkeypatch.setattr(loop, "time", lambda: now() + 30)
+        raise error("no time left")
+
+    broker.before = fail
+    with pytest.raises(DeadlineExceededError, match="the backlog limit"):
+        await appender(broker).append(events(1))
