@@ -363,7 +363,7 @@ class Client(
         Args:
             timeout: the seconds to retry, up to 50. The default is ``delivery_timeout``.
             refuse_partial_repeat: if only part of the transaction is a duplicate by its idempotency keys,
-                commit nothing and raise ``DuplicateKeysError``. Brokers before release 0.5 ignore this.
+                commit nothing and raise ``DuplicateKeysError``.
 
         Raises:
             ClosedError: the client is not open.
