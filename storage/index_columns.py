@@ -8,7 +8,7 @@ import xxhash
 
 from holdfast.storage import partitions
 from holdfast.storage.batch_rows import IndexRow
-from holdfast.storage.port import Reader, Table, repeated
+from holdfast.storage.port import Place, Reader, Table, repeated
 
 #: These fields of a row of ``partitions.packed_rows`` are the columns. The log index stays in its encoded
 #: form, which is also the key of the log entry.
@@ -50,6 +50,10 @@ class IndexColumns:
     def first(self, count: int) -> IndexColumns:
         """Return only the first rows."""
         return self if count >= len(self) else IndexColumns(self._packed[:count])
+
+    def places(self) -> Iterator[Place]:
+        """Yield where each batch lies in the log."""
+        return zip(self._entry_keys, self._positions, self.lengths, strict=True)
 
     def read_intact(self, r: Reader) -> list[bytes]:
         """Return the verified bytes of the batches, and stop silently before a damaged or cold one."""

@@ -8,10 +8,13 @@ from itertools import islice
 
 from holdfast.storage import archive, journal, partitions
 from holdfast.storage.cold import ColdRead, Need
+from holdfast.storage.index_columns import IndexColumns
 from holdfast.storage.port import WHOLE, Place, Reader, Table
 
-#: A load looks at most this many index rows ahead of its reader.
+#: A load looks about this many index rows ahead of its reader.
 _ROWS_AHEAD = 2_048
+_FIRST_ROWS = 16
+_NO_END = (1 << 64) - 1
 
 
 def load_ahead(r: Reader, cold: ColdRead) -> None:
@@ -36,6 +39,19 @@ def load_all(r: Reader, table: Table, places: Sequence[Place]) -> None:
 
 
 def _batches_from(r: Reader, topic_id: int, partition: int, offset: int) -> Iterator[Place]:
-    for row in islice(partitions.rows_from(r, topic_id, partition, offset), _ROWS_AHEAD):
-        if row.length and row.chunk is None:
-            yield partitions.place_of(row)
+    """Yield the places of the next batches. A long run is read by column, which is far quicker."""
+    done = 0
+    while done < _ROWS_AHEAD:
+        packed = partitions.packed_rows(r, topic_id, partition, offset, _NO_END, done) if done else []
+        if packed:
+            columns = IndexColumns(packed)
+            yield from columns.places()
+            offset, done = columns.base_offsets[-1] + columns.counts[-1], done + len(packed)
+            continue
+        before = done
+        for row in islice(partitions.rows_from(r, topic_id, partition, offset), max(done, _FIRST_ROWS)):
+            if row.length and row.chunk is None:
+                yield partitions.place_of(row)
+            offset, done = row.next_offset, done + 1
+        if done == before:
+            return

@@ -52,8 +52,8 @@ class Locator:
         """Count the first places that can be read without the disk."""
         done = 0
         try:
-            for done, place in enumerate(places):  # noqa: B007  (the handler needs it)
-                self._need_row(table, *place)
+            while done < len(places):
+                done = self._need_rows(table, places, done)
         except NotCachedError:
             return done
         except _UNKNOWN:
@@ -88,19 +88,19 @@ class Locator:
 
     def _load_group(self, table: Table, places: list[Place]) -> int:
         """Read the leaves side by side, and then the values, whose places only the leaves know."""
-        tree, last, done = self._trees[table], None, 0
+        tree, done = self._trees[table], 0
         if places[0][2] == FOR_DELETION:
             self._ranges.gap = READ_BYTES  # Nobody needs the gaps, so only cheap ones are read.
-        for done, (key, _, _) in enumerate(places, 1):  # noqa: B007  (it is used below)
-            if (link := tree.link(key, self._page)) is not last and link is not None:
-                last = link
-                self._ranges.need(link.number)
-                if self._ranges.is_full:
-                    break
+        while done < len(places) and not (done and self._ranges.is_full):
+            if (link := tree.link(places[done][0], self._page)) is None:
+                return len(places)
+            self._ranges.need(link.number)
+            done = _end_of_run(places, done, link.low, link.high)
         self._ranges.read_missing()
-        for at, place in enumerate(places[:done], 1):
-            if self._need_row(table, *place) and self._ranges.is_full:
-                done = at
+        places, done = places[:done], 0
+        while done < len(places):
+            done = self._need_rows(table, places, done)
+            if self._ranges.is_full and self._ranges.has_missing:
                 break
         self._ranges.read_missing()
         return done
@@ -140,12 +140,14 @@ class Locator:
         self._ranges.read_missing()
         return done
 
-    def _need_row(self, table: Table, key: bytes, start: int, length: int) -> bool:
-        """Note what a read of a row needs, and tell whether that is more than its leaf."""
-        value = self._trees[table].overflow(key, self._page)
-        if value is not None:
+    def _need_rows(self, table: Table, places: list[Place], at: int) -> int:
+        """Note what a place needs, and return the next place that may need more."""
+        tree, (key, start, length) = self._trees[table], places[at]
+        if (leaf := tree.leaf(key, self._page)) is not None and not leaf.has_overflow:
+            return _end_of_run(places, at, leaf.low, leaf.high)
+        if (value := tree.overflow(key, self._page)) is not None:
             self._need_value(table, key, value, start, length)
-        return value is not None
+        return at + 1
 
     def _need_value(self, table: Table, key: bytes, value: Overflow, start: int, length: int) -> None:
         for part in self._parts(table, key, value, start, length or WHOLE):
@@ -161,3 +163,11 @@ class Locator:
             if part is None:
                 return
             yield Overflow(part.page, min(part.size, pieces.SIZE))
+
+
+def _end_of_run(places: list[Place], first: int, low: bytes, high: bytes) -> int:
+    """Return the first place after ``first`` whose key lies outside the bounds of a leaf."""
+    for at in range(first + 1, len(places)):
+        if not low <= places[at][0] < high:
+            return at
+    return len(places)

@@ -39,6 +39,10 @@ class Ranges:
     def is_full(self) -> bool:
         return self._cost >= LOAD_BYTES or self._seen >= _SIGHT_BYTES
 
+    @property
+    def has_missing(self) -> bool:
+        return bool(self._missing)
+
     def page(self, number: int) -> bytes:
         """Return a copy of a page."""
         if self.need(number):
