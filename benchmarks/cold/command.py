@@ -100,10 +100,15 @@ def _fresh(subject: _Subject, megabytes: int) -> None:
     subject.time("a vacuum", lambda: subject.python(*vacuum, is_cold=True))
     with subject.serving() as bus:
         other = subject.cluster.start_waiting()
-        subject.time(
-            "a full copy",
-            lambda: bus.add_broker(other.node_id, client=other.client_address, peer=other.peer_address),
-        )
+
+        def copy() -> None:
+            bus.add_broker(other.node_id, client=other.client_address, peer=other.peer_address)
+            subject.cluster.admit(other.node_id)
+            goal = subject.cluster.status("n1").applied_index
+            while subject.cluster.status(other.node_id, 30).applied_index < goal:
+                time.sleep(0.05)
+
+        subject.time("a full copy", copy)
 
 
 def _steady(subject: _Subject, megabytes: int) -> None:
