@@ -66,6 +66,7 @@ from holdfast.rpc.settings import MIB, Settings
 from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
 from holdfast.storage.damage import START_OVER
 from holdfast.storage.identity import open_store
+from holdfast.storage.lmdb_store import LmdbStore
 from holdfast.storage.origin import mark_original
 from holdfast.storage.port import Store
 from holdfast.storage.waits import Waits
@@ -392,7 +393,7 @@ class Broker:
     async def _serve(
         self,
         server: grpc.aio.Server,
-        store: Store,
+        store: LmdbStore,
         bridge: EngineBridge,
         engine: EngineLike,
         events: EventSink | None,
