@@ -34,3 +34,16 @@ def test_the_drill_sees_that_release_1_0_reads_too_much(drill, monkeypatch):
     level = released.LEVEL_OF[released.FIRST_STABLE]
     _, broken = drill(mb=200, brokers=1, level=level, upgrade=0, steps="scattered")
     assert broken == {"reads-are-bounded"}
+
+
+@pytest.mark.release
+def test_old_data_is_copied_and_removed_with_few_reads_and_no_election(drill):
+    facts, broken = drill(mb=150, steps="scattered,copy,erase,retention,delete")
+    assert (facts.get("steps"), broken) == (5, set())
+
+
+@pytest.mark.release
+@pytest.mark.usefixtures("released_tree")
+def test_the_data_of_release_1_0_is_read_at_its_level(drill):
+    facts, broken = drill(mb=50, keys=5_000, brokers=1, level=9, steps="replays,keys")
+    assert (facts.get("level"), broken) == (9, set())
