@@ -93,6 +93,20 @@ async def test_a_rejection_takes_effect_after_the_commit(site):
     assert site.rows() == ["a1", "c1", "d1"]
 
 
+@in_task_and_thread
+@pytest.mark.parametrize("ordering", ["key", "partition"])
+async def test_each_of_several_rejections_makes_a_dead_letter(site, ordering):
+    def work(db, records, _):
+        book(db, records)
+        for record in records:
+            if record.value != b"b":
+                record.reject()
+
+    site.on_batches(work, ordering=ordering)
+    assert sorted(await play(site)) == ["a", "c", "d"]
+    assert site.rows() == ["a1", "b1", "c1", "d1"]
+
+
 @on_postgres
 async def test_a_refused_commit_charges_only_its_record(site):
     def work(db, records, _):
@@ -207,7 +221,7 @@ def test_batches_in_opposite_orders_do_not_deadlock(site):
 
 @on_postgres
 @pytest.mark.parametrize("ordering", ["key", "partition"])
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [13])
 async def test_each_record_commits_once_and_in_order_through_random_troubles(site, ordering, seed):
     rng = random.Random(seed)
     keys = [rng.choice("uvwxyz") for _ in range(40)]

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import compress
 from typing import Any
 
-from holdfast.client.handlers.job import Call
+from holdfast.client.handlers.job import Call, Job
 from holdfast.client.handlers.own_outcomes import comes_again
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
 from holdfast.client.model.types import Record
+from holdfast.client.model.verdict import Outcome
 
 
 class AtomicBatch:
@@ -21,8 +22,7 @@ class AtomicBatch:
 
     def __init__(self, call: Call, payloads: list[Any], records: list[Record]) -> None:
         self._call, self._payloads, self.records = call, payloads, records
-        self._sources: list[Any] = [job.record[SUBSCRIPTION_FIELD] for job in call.batch]
-        self._deferred: list[Callable[[], object]] = []
+        self._sources: dict[Job, Any] = {job: job.record[SUBSCRIPTION_FIELD] for job in call.batch}
 
     @property
     def has_several(self) -> bool:
@@ -31,15 +31,22 @@ class AtomicBatch:
 
     @property
     def may_commit(self) -> bool:
-        """Tell whether no record comes again, and the deferred outcomes can still take effect."""
-        if self._deferred and (self._call.given_up or self._call.lost):
-            return False  # A rejected record would get a mark, but never become a dead letter.
+        """Tell whether no record comes again, and each deferred rejection can still take effect.
+
+        A rejection needs its record's lease, or the record would get a mark and become no dead letter. It
+        also ends the leases of the later records in its queue. So an ordered batch [a, b, c] that rejects a
+        and c does not commit, and runs again in halves.
+        """
+        rejected = [job.queue_id for job, its in self._sources.items() if Outcome.REJECT in its.deferred]
+        if rejected and (self._call.given_up or self._call.lost or len(set(rejected)) < len(rejected)):
+            return False
         return not any(comes_again(job.record) for job in self._call.batch)
 
     def begin(self) -> None:
         """Defer the handler's acks and rejections. Without ``committed``, they never take effect."""
         self._call.is_uncommitted = self.has_several
-        self._defer_to(self._deferred)
+        for source in self._sources.values():
+            source.deferred = {}
 
     def keep(self, are_new: Sequence[bool]) -> None:
         """Remove the records that were handled before from the handler's arguments."""
@@ -49,10 +56,7 @@ class AtomicBatch:
     def committed(self) -> None:
         """Report the deferred outcomes, and let the end of the call acknowledge the other records."""
         self._call.is_uncommitted = False
-        self._defer_to(None)
-        for report in self._deferred:
-            report()
-
-    def _defer_to(self, deferred: list[Callable[[], object]] | None) -> None:
-        for source in self._sources:
-            source.deferred = deferred
+        for source in self._sources.values():
+            deferred, source.deferred = source.deferred, None
+            for report in deferred.values():
+                report()

@@ -54,7 +54,7 @@ def comes_again(record: Record) -> bool:
 def _final(record: Record, outcome: Outcome, report: Callable[[], Awaitable[None]]) -> Awaitable[None]:
     """Report an outcome after which the record does not come again, or defer it until its batch commits."""
     if type(source := record[SUBSCRIPTION_FIELD]) is Delivery and source.deferred is not None:
-        source.deferred.append(report)
+        source.deferred.setdefault(outcome, report)
         return NOTHING
     return _noted(record, outcome, report())
 
