@@ -182,6 +182,8 @@ class Demo:
 
     def _compare_digests(self, verdict: Verdict) -> None:
         self.display.step("comparing replica digests")
+        for node in self.cluster.brokers:
+            self.cluster.wait_serving(node)  # On a busy machine, the killed broker may still be starting.
         index = max(self.cluster.status(node).commit_index for node in self.cluster.brokers)
         digests = {node: self.cluster.digest(node, index) for node in self.cluster.brokers}
         if len(set(digests.values())) != 1:
