@@ -189,6 +189,20 @@ async def test_a_write_of_an_after_commit_listener_is_not_dropped_silently(site,
     assert "no further SQL can be emitted" in caplog.text
 
 
+async def test_work_is_stored_if_the_handler_has_replaced_commit_with_flush(site):
+    committed = []
+
+    def work(db, _):
+        sa.event.listen(db, "after_commit", lambda _: committed.append(site.rows()))
+        db.commit = db.flush
+        db.add(Effect(name="a"))
+
+    site.on(work)
+    async with site.test_bus() as test:
+        await site.play(test)
+    assert (site.rows(), committed) == (["a"], [["a"]])
+
+
 async def test_the_sessions_events_come_in_their_usual_order(site, caplog):
     events = []
 

@@ -104,6 +104,9 @@ class MarkedSession:
         self._has_returned = True
         try:
             self._session.commit()
+            if not self._is_committed and self._failure is None:
+                # The program has replaced the session's `commit`, for example with `flush`.
+                (self._session.get_transaction() or self._session.begin()).commit()
             if self._failure is not None:
                 raise self._failure
         except Exception:
@@ -143,8 +146,8 @@ class MarkedSession:
             self._warn(_EARLY_COMMIT)
 
     def _commit_connection(self) -> None:
-        if not self._has_mark:
-            raise DatabaseError(_ENDS)
+        if self._fault or not self._has_mark:
+            raise DatabaseError(self._fault or _ENDS)
         if self._is_postgres and not self._is_known_sound():
             # This query fails if the handler has caught an error. COMMIT would roll back silently.
             self._connection.exec_driver_sql("SELECT 1")
