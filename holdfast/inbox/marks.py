@@ -120,17 +120,20 @@ class Marks:
         marked = yield from _inserting(sql.begin, sql.begin_limited, values, sighting)
         if not marked and (horizon := (yield sql.refusing, own)) is not None:
             raise self._expired(record, horizon + 1)
+        ours: set[tuple[str, int, int, int]] = set()
         if sighting is not None and (written := sighting.watch.written) is not None:
-            ours = written.setdefault((self.table, self.consumer), set())
+            ours = written.setdefault((self.table, self.consumer), ours)
             place = (*record[:3], record.append_time_us)
             if marked:
-                ours.update((place, original_place(record)))
+                ours.add(place)
             elif place not in ours:
                 self._warn_of_earlier_test(record)
                 return False
         if marked and (original := self.mark(record)) != own:
             marked = yield from _inserting(sql.mark_origin, sql.mark_origin_limited, original, sighting)
-            if not marked and not record.replay:
+            if marked:
+                ours.add(original_place(record))
+            elif not record.replay:
                 self._warn_of_skipped_redrive(record)
                 return False
         marked = marked and (known is None or known < 0)

@@ -1,5 +1,7 @@
 """Tests that share a database do not skip each other's records."""
 
+from contextlib import contextmanager
+
 import pytest
 import sqlalchemy as sa
 
@@ -36,6 +38,27 @@ async def test_a_test_bus_deletes_its_own_marks_and_no_others(site, caplog):
         assert len(test.calls("g")) == 2
     assert (site.rows(), sorted(site.marks())) == (["a", "a"], ["g", "other"])
     assert EARLIER not in caplog.text
+
+
+@pytest.mark.parametrize("is_foreign", [False, True])
+@pytest.mark.parametrize("driver", ["pysqlite"])
+async def test_the_mark_of_a_redrives_original_is_deleted_only_if_the_bus_wrote_it(site, is_foreign):
+    @contextmanager
+    def reject_before_the_mark(context):
+        if not context.record.redriven:
+            raise holdfast.RejectRecord("no")
+        yield
+
+    site.on(add_effect, around=reject_before_the_mark)
+    async with site.test_bus() as test:
+        await handle_one(test)
+        if is_foreign:
+            with site.plain.begin() as db:
+                SqlAlchemyInbox("g").begin(db, test.calls("g")[0])
+        await site.bus.redrive_dead_letters("dead")
+        await test.settle()
+        assert len(site.marks()) == 2
+    assert len(site.marks()) == is_foreign
 
 
 @pytest.mark.parametrize("driver", ["psycopg", "aiosqlite"])
