@@ -59,7 +59,20 @@ class Loading:
         #: The running call of ``read`` has had these loaded, and goes on with them however long it takes.
         self._loaded_for_call: Collection[ColdRead] = ()
         self._expiring_keys = asyncio.Lock()
+        self._turns = asyncio.Lock()
         self._is_closed = False
+
+    @property
+    def is_busy(self) -> bool:
+        """Tell whether readers have needed the disk lately."""
+        self._forget_old()
+        return bool(self._waiting or self._loaded_at)
+
+    async def turn(self) -> None:
+        """Let only one caller go on in each pass of the event loop, while readers need the disk."""
+        if self.is_busy:
+            async with self._turns:
+                await asyncio.sleep(0)
 
     def guard(self, cold: ColdRead) -> None:
         """Refuse a cold read on the event loop, and begin its load if there is room.

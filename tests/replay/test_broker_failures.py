@@ -125,10 +125,10 @@ def test_a_quiet_replay_survives_its_broker_after_its_timeout(scene):
 def test_a_merged_replay_goes_on_at_another_broker_without_gap_or_repeat(scene, monkeypatch):
     next_message = MergedReading.next_message
 
-    def breaks_often(reading, reader, max_bytes):
+    def breaks_often(reading, reader, max_bytes, rows):
         if next(messages) % 4 == 3:
             raise UnavailableError("the broker is stopping")
-        return next_message(reading, reader, 100)
+        return next_message(reading, reader, 100, rows)
 
     messages = itertools.count()
     monkeypatch.setattr(MergedReading, "next_message", breaks_often)

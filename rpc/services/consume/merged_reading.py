@@ -142,14 +142,14 @@ class MergedReading:
         self._begun = True
         return self._message([], response, {span: span.offset for span in new})
 
-    def next_message(self, reader: Reader, max_bytes: int) -> bytes:
+    def next_message(self, reader: Reader, max_bytes: int, rows: int) -> bytes:
         """Read on, and return the next response.
 
         Raises:
             HoldfastError: as ``MergedLog.step``.
         """
         if not self._unsent:
-            slices, self._moved = self._log.step(reader, max_bytes, self._settings.max_rows_per_read)
+            slices, self._moved = self._log.step(reader, max_bytes, rows)
             self._unsent.extend(slices)
         records, sizes = Counter[int](), Counter[int]()
         response = bus_pb2.ReplayResponse()

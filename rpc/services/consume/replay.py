@@ -43,6 +43,7 @@ from holdfast.rpc.services.consume.decoding import add_records
 from holdfast.rpc.services.consume.delivery_wire import Parts, batches_field, replay_response
 from holdfast.rpc.services.consume.merged_reading import MergedReading
 from holdfast.rpc.services.consume.replay_options import check_options
+from holdfast.rpc.services.consume.replay_pace import ReplayPace
 from holdfast.rpc.services.consume.version_check import VersionCheck
 from holdfast.storage import partitions, topics
 from holdfast.storage.archive import Missing, NotLoadedError
@@ -153,11 +154,12 @@ class ReplayService(Service):
                     ) from None
                 egress = self._egress.stream(context.peer())
                 sent_at = self._clock.monotonic()
+                read = partial(self._pace().step, partial(self._next_message, reading, egress))
                 while True:
+                    if not reading.has_caught_up:
+                        await self._node.loading.turn()
                     await egress.turn()
-                    message = await self._bridge.read_repaired(
-                        lambda: self._next_message(reading, egress), self._settings.repair_wait
-                    )
+                    message = await self._bridge.read_repaired(read, self._settings.repair_wait)
                     if reading.cold is not None:
                         failure = self._node.loading.request(reading.cold, watch.wake)
                         if failure is not None and message is None:
@@ -198,6 +200,7 @@ class ReplayService(Service):
             now_us = self._clock.wall_us()
             reading = MergedReading(request, self._settings, now_us, version, confirmed=confirmed)
             egress = self._egress.stream(context.peer())
+            pace = self._pace()
             if request.follow:
                 # Also wake up when topics change, because a new topic touches no watched partition.
                 stack.callback(self._bridge.listen(lambda _: watch.wake()))
@@ -213,8 +216,9 @@ class ReplayService(Service):
                     with egress.sending(len(announcement)):
                         yield announcement
                 while not reading.ended:
+                    await self._node.loading.turn()
                     await egress.turn()
-                    message = await self._read(partial(self._next_merged, reading, egress))
+                    message = await self._read(partial(self._next_merged, reading, egress, pace))
                     with egress.sending(len(message)):
                         yield message
                 if not request.follow:
@@ -234,6 +238,9 @@ class ReplayService(Service):
             yield
         finally:
             self._active -= 1
+
+    def _pace(self) -> ReplayPace:
+        return ReplayPace(self._node.loading, self._clock, self._settings.max_rows_per_read)
 
     def _timeout(self, context: Context) -> float:
         left = context.time_remaining()
@@ -288,10 +295,10 @@ class ReplayService(Service):
                 version.confirmed = await self._catch_up(self._settings.call_timeout, needed=False)
             await self._read(version.advance)
 
-    def _next_message(self, reading: _Reading, egress: EgressStream) -> bytes | None:
+    def _next_message(self, reading: _Reading, egress: EgressStream, rows: int) -> bytes | None:
         try:
             with self._store.read() as reader:
-                message = reading.read(reader, egress)
+                message = reading.read(reader, egress, rows)
         except StorageError as error:
             if self._emit is not None and "offset" in error.metadata and not isinstance(error, GapError):
                 facts = error.metadata
@@ -301,9 +308,11 @@ class ReplayService(Service):
             self._emit(RecordsDelivered("", reading.topic.name, reading.records_read, len(message)))
         return message
 
-    def _next_merged(self, reading: MergedReading, egress: EgressStream, reader: Reader) -> bytes:
+    def _next_merged(
+        self, reading: MergedReading, egress: EgressStream, pace: ReplayPace, reader: Reader
+    ) -> bytes:
         try:
-            message = reading.next_message(reader, egress.allowance(reading.max_bytes))
+            message = pace.step(partial(reading.next_message, reader, egress.allowance(reading.max_bytes)))
         except StorageError as error:
             facts = error.metadata
             if self._emit is not None and "offset" in facts and not isinstance(error, GapError):
@@ -336,7 +345,6 @@ class _Reading:
         self._starts: Lookups[PartitionRef, _Cursor] = Lookups()
         self._checks: Lookups[Reached, bool] = Lookups()
         self._request = request
-        self._settings = settings
         self._version = version
         self._confirmed = confirmed
         self._follow = request.follow
@@ -350,7 +358,7 @@ class _Reading:
         self._by_key: dict[tuple[int, int], _Cursor] = {}
         self._turn = 0
         self._announced = False
-        self._caught_up = False
+        self.has_caught_up = False
 
     @property
     def keys(self) -> list[tuple[int, int]]:
@@ -382,7 +390,7 @@ class _Reading:
         self._announced = False
         self.touch(self.keys)
 
-    def read(self, reader: Reader, egress: EgressStream) -> bytes | None:
+    def read(self, reader: Reader, egress: EgressStream, rows: int) -> bytes | None:
         """Return the next message, or None if there is nothing to send until a partition changes."""
         # Check the topic's row, because a deletion removes that row at once but removes the partitions in
         # steps.
@@ -391,7 +399,6 @@ class _Reading:
         batches: Parts = []
         response = bus_pb2.ReplayResponse()
         room = egress.allowance(self._max_bytes)
-        rows = self._settings.max_rows_per_read
         moved = not self._announced
         self.records_read, self.cold = 0, None
         count = len(self._cursors)
@@ -408,6 +415,7 @@ class _Reading:
                 used, looked_at = self._read_partition(reader, cursor, room, rows, batches, response)
             except NotLoadedError as miss:
                 self.cold = self.cold or miss.missing
+                rows -= miss.is_local  # Otherwise each step would ask about every partition of a cold topic.
                 continue
             except (DamagedRowError, GapError):
                 if not moved:
@@ -423,7 +431,7 @@ class _Reading:
             # If the replay only waits for the archive, begin with the same partition next time. The replay
             # then asks for the same chunk again, and learns whether the fetch has failed.
             self._turn += moved or self.cold is None
-        caught_up = not self._caught_up and self._is_caught_up()
+        caught_up = not self.has_caught_up and self._is_caught_up()
         if not moved and not caught_up:
             return None
         if not self._announced:
@@ -431,8 +439,8 @@ class _Reading:
         self._version.advance(reader)
         response.log_version = self._version.version
         self._announced = True
-        self._caught_up = self._caught_up or caught_up
-        response.caught_up = self._caught_up
+        self.has_caught_up = self.has_caught_up or caught_up
+        response.caught_up = self.has_caught_up
         response.unconfirmed = not self._confirmed
         for cursor in self._cursors:
             response.progress.add(

@@ -1,0 +1,38 @@
+"""Keeps replays from filling the event loop while the broker reads cold data.
+
+A reader then asks the kernel about each batch, and shares the GIL with the threads that load them. So a step
+of the usual size takes many times as long, and a publish needs several passes of the loop. Replays therefore
+take turns (``Loading.turn``), and each finds the number of rows that it can read in a short step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from holdfast.cluster.ports import Clock
+from holdfast.rpc.runtime.loading import Loading
+
+_T = TypeVar("_T")
+
+_STEP_S = 0.01
+_FEWEST_ROWS, _FIRST_ROWS = 32, 128
+
+
+class ReplayPace:
+    """Sizes the steps of one replay."""
+
+    def __init__(self, loading: Loading, clock: Clock, max_rows: int) -> None:
+        self._loading, self._clock, self._max_rows = loading, clock, max_rows
+        self._rows = _FIRST_ROWS
+
+    def step(self, read: Callable[[int], _T]) -> _T:
+        """Call a function with the number of index rows that it may read."""
+        if not self._loading.is_busy:
+            return read(self._max_rows)
+        began, rows = self._clock.monotonic(), min(self._rows, self._max_rows)
+        result = read(rows)
+        # A quick step may only have run out of cached rows, so the size grows more slowly than it shrinks.
+        is_long = self._clock.monotonic() - began > _STEP_S
+        self._rows = max(rows // 2 if is_long else rows + rows // 8, _FEWEST_ROWS)
+        return result
