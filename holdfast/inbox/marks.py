@@ -210,7 +210,8 @@ class Marks:
         delete = f"DELETE FROM {self.table} WHERE consumer = '{name}'"
         return (
             'follow "Rebuild" in docs/operate/after-a-mistake.md. To rebuild in place, stop the workers, '
-            f"empty your own tables, run `{delete}`, and seek to earliest."
+            f"empty your own tables, run `{delete}`, and seek to earliest. Do that only if the handler "
+            "sends no mails and publishes no events, because it would send them all again."
         )
 
     def is_new(self, record: Record, *, marked_now: bool) -> bool:
