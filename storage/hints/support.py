@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import logging
+import os
 import sys
 from functools import cache
 from pathlib import Path
@@ -23,7 +24,7 @@ _LARGE_KEY, _LARGE_VALUE = b"100 large", bytes(range(256)) * 256
 
 def open_page_cache(path: Path, waits: Waits) -> PageCache | None:
     """Open a data file for hints. After None, the caller must leave the kernel's read-ahead on."""
-    if sys.platform == "linux":
+    if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
         try:
             _check_layout()
             return PageCache(path, waits)
