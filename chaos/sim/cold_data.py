@@ -16,6 +16,7 @@ from holdfast.chaos.sim.replicas import differing_rows
 from holdfast.chaos.sim.restores import Restores
 from holdfast.client.client import Client
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.rpc.runtime.loading import LOADED_S
 from holdfast.storage import journal, topics
 from holdfast.storage.port import Table
 
@@ -48,9 +49,7 @@ class ColdData(Restores):
         self._operate(self.front.endpoints, partial(self.fill, topic=_TOPIC))
         for name in steps:
             self.timeline.note("step", name)
-            cluster.run_for(0.5)  # No kernel evicts the pages of a load that is still running.
-            self.evict()
-            self._operate(self.front.endpoints, partial((READERS | REMOVERS)[name], self))
+            self._operate(self.front.endpoints, partial(self._step, name))
         if not cluster.run_until(lambda: not any(map(_keeps_unused_entries, cluster.members)), _WORK_S):
             self.violate("cold-data-differs", "a broker keeps log entries that nothing refers to")
         cluster.settle()
@@ -62,7 +61,13 @@ class ColdData(Restores):
         for number, value in enumerate(_VALUES):
             await bus.publish(topic, value, key=f"k{number % _KEYS}")
 
-    def evict(self) -> None:
+    async def _step(self, name: str, bus: Client) -> None:
+        await self.evict()
+        await (READERS | REMOVERS)[name](self, bus)
+
+    async def evict(self) -> None:
+        """Empty the caches, but only when the brokers no longer rely on their latest loads."""
+        await asyncio.sleep(1.1 * LOADED_S)
         for node in self.cluster.nodes.values():
             assert node.store.cold is not None
             node.store.cold.evict()
@@ -130,10 +135,10 @@ async def _seek(run: ColdData, bus: Client) -> None:
     keys, later = [*_VALUES, *_VALUES], _LONG_AGO + timedelta(days=1)
     await bus.publish_many("wide", keys, keys, timestamps=[_LONG_AGO] * _RECORDS + [later] * _RECORDS)
     for name, start in (("from-cut", await bus.cut()), ("from-start", "earliest")):
-        run.evict()
+        await run.evict()
         await bus.create_group(name, GroupDefinition(topics=["wide"], ordering="none", start=start))
     await bus.seek_group(name, to=later)
-    run.evict()
+    await run.evict()
     run.expect(await _received(bus, name))
 
 
@@ -145,7 +150,7 @@ async def _redrive(run: ColdData, bus: Client) -> None:
     )
     while records := await bus.receive("failing", max_records=1, wait=1):
         await bus.settle(nacks=[Nack(records[0].token, kind="reject")])
-    run.evict()
+    await run.evict()
     await bus.redrive_dead_letters("dead")
     run.expect(await _values(bus, "failing"), 2 * _VALUES)
 
@@ -155,7 +160,7 @@ async def _route(run: ColdData, bus: Client) -> None:
     await bus.set_route("copies", _TOPIC, to="copies", where='key == "k7"', start="earliest")
     await bus.wait_for_route("copies")
     await bus.set_route("copies", _TOPIC, to="copies")
-    run.evict()
+    await run.evict()
     await bus.repair_route("copies", "earliest")
     run.expect(await _values(bus, "copies"))
     await bus.delete_route("copies")
@@ -166,8 +171,7 @@ async def _keys(run: ColdData, bus: Client) -> None:
     for first in (0, _IDEMPOTENCY_KEYS // 2):
         keys = range(first, first + _IDEMPOTENCY_KEYS)
         await asyncio.gather(*(bus.publish("keyed", b"%d" % key, idempotency_key=str(key)) for key in keys))
-        await asyncio.sleep(0.5)
-        run.evict()
+        await run.evict()
     run.expect(await _values(bus, "keyed"), (b"%d" % key for key in range(keys.stop)))
     await run.until(lambda node: len(node.store.keys(Table.MARKS)) < _IDEMPOTENCY_KEYS // 2)
 
@@ -179,8 +183,7 @@ async def _follower(run: ColdData, bus: Client, *, is_wiped: bool) -> None:
     else:
         cluster.world.at(cluster.world.now, partial(cluster.crash, node.node_id))
         await run.fill(bus, "missed")
-    await asyncio.sleep(0.5)
-    run.evict()
+    await run.evict()
     cluster.world.at(cluster.world.now, partial(cluster.start, node.node_id))
     await run.until(lambda other: other.store.keys(Table.INDEX) == node.store.keys(Table.INDEX))
 
@@ -194,7 +197,7 @@ async def _withdraw(run: ColdData, bus: Client) -> None:
     preview = await bus.withdraw(
         _TOPIC, start=_LONG_AGO, end=await bus.cut(), where='key != "k0"', dry_run=True
     )
-    run.evict()
+    await run.evict()
     with tempfile.TemporaryDirectory() as folder:
         await bus.apply_withdrawal(preview, save=Path(folder, "saved.ndjson"))
     run.expect(await _values(bus), _VALUES[::_KEYS])

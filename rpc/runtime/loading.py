@@ -38,7 +38,7 @@ THREADS = 2
 _MAX_PREFETCHES = 16
 #: For this many seconds after a load, its reader may go on even if the rows seem cold. So a reader advances
 #: however little memory there is, and whatever the kernel answers.
-_LOADED_S = 1.0
+LOADED_S = 1.0
 
 
 class Loading:
@@ -166,7 +166,7 @@ class Loading:
         load.result()
 
     def _forget_old(self) -> None:
-        oldest = self._loop.time() - _LOADED_S
+        oldest = self._loop.time() - LOADED_S
         while self._loaded_at and next(iter(self._loaded_at.values())) < oldest:
             self._loaded_at.popitem(last=False)
 

@@ -25,7 +25,9 @@ def play(step, seed=2):
     return run.violations
 
 
-@pytest.mark.parametrize("step", STEPS)
+@pytest.mark.parametrize(
+    "step", [pytest.param(it, marks=[pytest.mark.quick] * (it == "replays")) for it in STEPS]
+)
 def test_no_step_waits_long_for_the_disk(step):
     assert play(step) == []
 
