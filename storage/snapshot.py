@@ -124,8 +124,9 @@ def export(r: Reader, *, chunk_bytes: int = CHUNK_BYTES, payload: bool = True) -
     parts: list[bytes] = []  # Each row has two parts.
     size = 0
     tables = list(TABLE_NUMBERS.items())
-    if pieces.are_allowed(r):
-        # The receiver's store must know the feature level before it gets the first log entry.
+    if payload and pieces.are_allowed(r):
+        # The receiver's store must know the feature level before it gets the first log entry. A stream
+        # without payload keeps the usual order, on which the programs that take backups rely.
         tables.sort(key=lambda each: each[0] is not Table.CLUSTER)
     for table, number in tables:
         key_length = value_length = -1
