@@ -42,6 +42,8 @@ ENDINGS = ("kill", "kill-after-commit", "stop")
 class _Disk:
     """Gives the simulator a store on real files."""
 
+    cold = None
+
     def __init__(self, store: Store) -> None:
         self._store = store
 
