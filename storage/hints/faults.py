@@ -9,31 +9,36 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections.abc import Callable
 
 #: A thread stops asking after it has found this many rows in a row in memory.
 _CALMING_ROWS = 10_000
 
-if sys.platform == "linux":
-    from resource import RUSAGE_THREAD, getrusage
 
-    def _major_faults() -> int:
-        return getrusage(RUSAGE_THREAD).ru_majflt
+def _count_faults() -> Callable[[], int]:
+    """Return a function that counts the pages for which its thread has waited. Only Linux tells."""
+    count: Callable[[], int] = int
+    if sys.platform == "linux":
+        import resource  # noqa: PLC0415  (Windows lacks it, and its commands import the store)
 
-else:
-    _major_faults = int
+        def count() -> int:
+            return resource.getrusage(resource.RUSAGE_THREAD).ru_majflt
+
+    return count
 
 
 class FaultWatch(threading.local):
     """Holds the state of each thread for one file."""
 
     def __init__(self) -> None:
-        self._faults = _major_faults()
+        self._count = _count_faults()
+        self._faults = self._count()
         #: The thread asks the kernel about this many more rows.
         self.rows_to_ask = 0
 
     def is_alert(self) -> bool:
         """Tell whether this thread has met cold data lately."""
-        if self.rows_to_ask <= 0 and (faults := _major_faults()) != self._faults:
+        if self.rows_to_ask <= 0 and (faults := self._count()) != self._faults:
             self._faults, self.rows_to_ask = faults, _CALMING_ROWS
         return self.rows_to_ask > 0
 
