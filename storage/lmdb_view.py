@@ -76,6 +76,9 @@ class View(ReadAhead, Reader):
             whole = self.get(table, key)
             return None if whole is None else whole[start : start + length]
         try:
+            if start + length <= pieces.SIZE and self._buffers:
+                value = self._get(key, None, self._dbs[table])
+                return None if value is None else value[start : start + length].tobytes()
             return pieces.read(self._get, self._dbs[table], self._environment.pieces, key, start, length)
         except lmdb.BadValsizeError:
             return None  # The key is empty or too long, so no row can have it.

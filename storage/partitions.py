@@ -467,8 +467,10 @@ def read_batch(r: Reader, row: IndexRow, *, verify: bool = False) -> bytes:
         if not row.data:
             raise NotLoadedError(row.chunk)
         return row.data  # The hash of the whole chunk was checked when it was unpacked.
-    load_batch(r, row)
-    data = r.get_slice(_JOURNAL, journal.row_key(row.log_index), row.position, row.length)
+    key = journal.row_key(row.log_index)
+    if not r.is_cached(_JOURNAL, key, row.position, row.length):
+        load_batch(r, row)
+    data = r.get_slice(_JOURNAL, key, row.position, row.length)
     if data is None:
         # The batch may have moved to the archive since the caller read the row, so look for it there.
         archived = _archived_at(r, row.topic_id, row.partition, row.base_offset)

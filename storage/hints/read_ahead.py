@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Protocol
 
@@ -81,15 +80,22 @@ class ReadAhead:
         return cached
 
     def _touch(self, table: Table, key: bytes, start: int, length: int) -> bool:
-        """Let LMDB find a row, which reads only its first page. Tell whether that proves enough."""
-        number = start // pieces.SIZE
-        if table is _JOURNAL and start + length > (number + 1) * pieces.SIZE:
-            return False
-        with suppress(lmdb.Error):  # The read that follows reports the error.
-            if number:
-                return bool(self._cursor(self._environment.pieces).set_key(pieces.key_of(key, number)))
-            self._cursor(self._dbs[table]).set_key(key)
-        return True
+        """Let LMDB find a row, which reads only its first page. Tell whether that proves enough.
+
+        It proves too little for a large whole row, and for a value of unknown length.
+        """
+        first, last = start // pieces.SIZE, (start + length) // pieces.SIZE if table is _JOURNAL else 0
+        try:
+            if not last:
+                self._cursor(self._dbs[table]).set_key(key)
+                return True
+            if length >= WHOLE:
+                return False
+            # A neighbouring batch may have brought the outer pieces into memory, so try one in between.
+            middle = pieces.key_of(key, (first + last + 1) // 2)
+            return bool(self._cursor(self._environment.pieces).set_key(middle))
+        except lmdb.Error:
+            return True  # The read that follows reports the error.
 
     def _forward(self, table: Table, cursor: Any, *, values: bool) -> Iterator[Any]:
         """Iterate from a cursor's row on, and load the next rows whenever the cached ones end."""
