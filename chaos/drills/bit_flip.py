@@ -22,6 +22,7 @@ class BitFlip(DiskDrill):
     )
 
     async def run(self, scene: Scene) -> None:
+        await self.publish_large_entries(scene)
         await scene.settle(_SETTLED_SECONDS)
         target = scene.target
         for node in target.nodes:

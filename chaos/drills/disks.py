@@ -47,6 +47,10 @@ class DiskDrill(Drill):
             disk.fail_fsync(False)
             disk.limit(None)
 
+    async def publish_large_entries(self, scene: Scene) -> None:
+        """Add a publisher whose bursts are so large that brokers store them in pieces."""
+        await scene.load.add_publisher("large", 70.0, burst=70, value_bytes=2_000)
+
     async def power_off(self, scene: Scene, nodes: Iterable[str]) -> None:
         """Cut the power of several nodes at once: their disks first, as both go at one moment."""
         chosen = list(nodes)

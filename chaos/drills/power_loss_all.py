@@ -11,6 +11,7 @@ class PowerLossAll(DiskDrill):
     summary = "the power of all brokers fails at one moment, twice: what none had fsynced is gone everywhere"
 
     async def run(self, scene: Scene) -> None:
+        await self.publish_large_entries(scene)
         nodes = list(scene.target.nodes)
         for _ in range(2):
             with scene.fault("power-loss", ",".join(nodes), "all at once: unsynced writes are lost, kill -9"):

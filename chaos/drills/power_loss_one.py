@@ -11,6 +11,7 @@ class PowerLossOne(DiskDrill):
     summary = "the leader's power fails, then a follower's: what they had not fsynced is gone"
 
     async def run(self, scene: Scene) -> None:
+        await self.publish_large_entries(scene)
         target = scene.target
         for role in ("leader", "follower"):
             node = await target.leader() if role == "leader" else (await target.followers())[0]
