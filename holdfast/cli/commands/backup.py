@@ -263,7 +263,8 @@ def verify(location: Location) -> Result:
     return Result(
         attributes(found, "points files bytes problems"),
         found.problems,
-        f"{found.points} points, {found.files} files, {human_bytes(found.bytes)}: {verdict}",
+        f"{counted(found.points, 'point')}, {counted(found.files, 'file')}, "
+        f"{human_bytes(found.bytes)}: {verdict}",
         exit_code=1 if found.problems else 0,
     )
 

@@ -88,7 +88,8 @@ def _describe(done: Erased, keys: int, dry_run: bool) -> Iterator[Text]:
     if done.hidden_topics:
         hidden = counted(done.hidden_topics, "topic")
         yield Note(
-            f"copies may be in {hidden} for which you have no grant; ask an administrator to repeat the erase"
+            f"copies may be in {hidden} for which you have no grant; ask an administrator to repeat the "
+            "erase, and then to add the topics that it names"
         )
     for broker in done.unconfirmed_brokers:
         yield Note(f"{broker} has not confirmed the erase; it applies the erase when it catches up")
