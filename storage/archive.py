@@ -100,7 +100,7 @@ class NotLoadedError(UnavailableError):
             else f"{missing} are in the archive, and have not been fetched yet"
         )
         self.missing = missing
-        #: The rows are on this broker's disk, so a caller that does without the archive must still repeat.
+        #: The rows are on this broker's disk. A caller may skip archived rows, but must wait for these.
         self.is_local = isinstance(missing, ColdRead)
 
 

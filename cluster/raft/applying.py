@@ -130,7 +130,7 @@ class Applying(RaftParts):
     def _SyncObj__tryLogCompaction(self) -> None:
         self._trim()
         try:
-            # This runs on a full disk too, because the operations that dropped these entries would have.
+            # This runs on a full disk too, because only these deletions free the entries' space.
             self.disk_reads.delete_dropped()
         except DamagedRowError as damage:
             self.repair.want(damage)
@@ -148,7 +148,7 @@ class Applying(RaftParts):
         limit = self.settings.trim_rows_per_turn
         base, target = journal.base_index, self.trimming.target()
         if target > base:
-            # The new base is read, to check its term.
+            # The trim reads the new base's entry to check its term, so that entry must be in memory.
             target = self.disk_reads.loaded_base(base, target)
         if target > base:
             self._sweeping = True
