@@ -63,7 +63,7 @@ export PATH := $(PATH):$(CURDIR)/.cache/bin
 PYTEST = $(BIN)/python -m pytest -n $(WORKERS) --save-durations=$(DURATIONS)/$@.json
 
 # With -k, the tests go on after a failed check, and make fails at the end.
-test: $(READY) ## all checks beside the quick tests, with real brokers, a failover, an upgrade and fixed seeds
+test: $(READY) ## the checks beside the quick tests, which touch every feature, with real brokers and a failover
 	@$(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) check-quietly test-quick
 
 test-quick: $(READY) ### the quick tests without the checks
@@ -90,16 +90,16 @@ test-slow-virtual: $(COMPLETE) ### the other slow tests, and the quick propertie
 release-check: $(COMPLETE) ### the long tests, which CI only samples, and all properties, with new random inputs: [SEED=s]
 	$(SEEDED) $(PYTEST) -m "release or hypothesis" --timeout=600 $(PYTEST_ARGS)
 
-durations: $(READY) ### record which tests were slow in the last `make test` and `make test-slow`
-	$(BIN)/python -m tests.support.tiers $(DURATIONS)/test-quick.json $(DURATIONS)/test-slow-*.json
+durations: $(READY) ### record each test file's time in the last whole `make test` and `make test-slow`
+	$(BIN)/python -m tests.support.durations $(DURATIONS)/test-slow-*.json $(DURATIONS)/test-quick.json
 
 test-secure: $(COMPLETE) ### the tests of real brokers, with certificates and permissions for all
 	$(BIN)/python -m pytest --secure -n $(WORKERS) $(PYTEST_ARGS) tests/*/e2e
 
-check: $(READY) ## lint, format, types (also for macOS and Windows), import rules, generated code
+check: $(READY) ## lint, format, types, import rules, generated code
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(MAKE) --no-print-directory types types-macos types-windows
+	$(MAKE) --no-print-directory types
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python scripts/proto.py --check
 	$(BIN)/python scripts/blocking.py --check

@@ -8,39 +8,41 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import tiers
+from tests.support import durations, tiers
+from tests.support.durations import FileTime
 
 ROOT = Path(__file__).resolve().parents[2]
 TESTS = """
 import pytest
 
-def test_new(): pass
-
-def test_recorded_as_slow(): pass
-
-@pytest.mark.quick
-def test_kept_quick(): pass
+def test_plain(): pass
 
 @pytest.mark.slow
 class TestMarked:
-    def test_new(self): pass
-    def test_recorded_as_quick(self): pass
+    def test_slow(self): pass
+    @pytest.mark.quick
+    def test_quick(self): pass
 
-@pytest.mark.slow
 @pytest.mark.release(but=["sample"])
 @pytest.mark.parametrize("name", ["sample", "other"])
 def test_long(name): pass
 """
-RECORDED = {"test_recorded_as_slow": 9, "test_kept_quick": 9, "TestMarked::test_recorded_as_quick": 0.01}
+MAIN_PATH = "import pytest\ndef test_real(): pass\n@pytest.mark.quick\ndef test_main(): pass\n"
 
 
 @pytest.fixture
 def project(tmp_path):
-    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/e2e").mkdir(parents=True)
     (tmp_path / "pytest.ini").touch()
-    (tmp_path / "tests/test_a.py").write_text(TESTS)
-    tiers.record(tmp_path, {f"tests/test_a.py::{name}": (took, True) for name, took in RECORDED.items()})
+    add(tmp_path, "test_a.py", TESTS, 0.01)
     return tmp_path
+
+
+def add(project, name, text, seconds=None, mark=None):
+    """Write a test file, and record its time if there is one."""
+    (project / "tests" / name).write_text(text)
+    if seconds is not None:
+        durations.record(project, {f"tests/{name}::test": (seconds, mark)})
 
 
 def run(project, *options):
@@ -52,41 +54,49 @@ def run(project, *options):
     return json.loads(saved.read_text())
 
 
-@pytest.mark.slow
 def test_the_targets_of_the_makefile_divide_the_tests(project):
-    (project / "tests/e2e").mkdir()
-    (project / "tests/e2e/test_b.py").write_text("def test_real(): pass\n")
-    (project / "tests/e2e/test_c.py").write_text("import pytest\n@pytest.mark.quick\ndef test_main(): pass\n")
+    add(project, "e2e/test_b.py", MAIN_PATH, 0.01)
+    add(project, "test_c.py", "def test_over_budget(): pass", tiers.BUDGET_SECONDS)
+    add(project, "test_d.py", "def test_unrecorded(): pass")
     selections = re.findall(r'\$\(PYTEST\) -m "(.+?)"', (ROOT / "Makefile").read_text())
-    assert [{test.partition("::")[2] for test in run(project, "-m", each)} for each in selections] == [
-        {"test_new", "test_kept_quick", "TestMarked::test_recorded_as_quick", "test_main"},
+    assert [{test.rpartition("::")[2] for test in run(project, "-m", each)} for each in selections] == [
+        {"test_plain", "test_quick", "test_long[sample]", "test_main"},
         {"test_real"},
-        {"test_recorded_as_slow", "TestMarked::test_new", "test_long[sample]"},
+        {"test_slow", "test_over_budget", "test_unrecorded"},
         {"test_long[other]"},
     ]
 
 
-@pytest.mark.slow
+def test_the_files_with_the_cheapest_tests_fill_what_the_marked_tests_leave():
+    part = tiers.BUDGET_SECONDS * 0.4
+    times = {"few": FileTime(0, part - 1, 1), "some": FileTime(0, part, 10), "many": FileTime(0, part, 100)}
+    assert tiers.quick_files(times) == {"many", "some"}
+    assert tiers.quick_files(times | {"marked": FileTime(part)}) == {"many"}
+
+
+def test_the_recorded_quick_tests_keep_the_budget():
+    times = durations.read(ROOT)
+    marked = sum(time.quick_seconds for time in times.values())
+    chosen = sum(times[file].unmarked_seconds for file in tiers.quick_files(times))
+    assert marked + chosen <= tiers.BUDGET_SECONDS, "too many tests are marked `quick`"
+
+
+def test_the_quick_tests_import_no_other_files(project):
+    add(project, "test_b.py", "raise ImportError", tiers.BUDGET_SECONDS)
+    assert run(project, "-m", "not slow")
+
+
 def test_the_quick_tests_that_were_measured_as_long_start_first(project):
-    (project / "tests/e2e").mkdir()
-    (project / "tests/e2e/test_c.py").write_text(
-        "import pytest\npytestmark = pytest.mark.quick\ndef test_short(): pass\ndef test_main(): pass\n"
-    )
-    measured = {"test_short": 0.5, "test_main": 20}
-    tiers.record(project, {f"tests/e2e/test_c.py::{name}": (took, False) for name, took in measured.items()})
-    order = [test.partition("::")[2] for test in run(project, "-m", "not slow")]
-    assert order[:3] == ["test_main", "test_kept_quick", "test_short"]
+    add(project, "test_z.py", MAIN_PATH, tiers.LONG_SECONDS, "quick")
+    assert next(iter(run(project, "-m", "not slow"))) == "tests/test_z.py::test_main"
 
 
-@pytest.mark.slow
 def test_the_longest_test_starts_first(project):
     (project / "tests/test_z.py").write_text("import pytest\n@pytest.mark.longest\ndef test_sweep(): pass\n")
     assert next(iter(run(project))) == "tests/test_z.py::test_sweep"
 
 
-@pytest.mark.slow
 def test_each_half_of_the_slow_tests_imports_only_its_own_files(project):
-    (project / "tests/e2e").mkdir()
     (project / "tests/e2e/test_b.py").write_text("raise ImportError\n")
     assert run(project, "-m", "slow and not real_time")
     (project / "tests/e2e/test_b.py").write_text("def test_real(): pass\n")
@@ -94,12 +104,9 @@ def test_each_half_of_the_slow_tests_imports_only_its_own_files(project):
     assert run(project, "-m", "slow and real_time")
 
 
-@pytest.mark.slow
 def test_the_workers_of_xdist_report_every_test_and_its_written_mark(project):
     measured = run(project, "-n1")
-    assert len(measured) == 7
-    assert measured["tests/test_a.py::TestMarked::test_recorded_as_quick"][1] is True
-    assert measured["tests/test_a.py::test_recorded_as_slow"][1] is False
+    assert [mark for _, mark in measured.values()] == [None, "slow", "quick", None, None]
 
 
 def test_each_feature_keeps_its_main_path_in_make_test():
@@ -114,11 +121,13 @@ def test_each_feature_keeps_its_main_path_in_make_test():
         )
 
 
-def test_the_record_keeps_only_slow_and_marked_tests_that_exist(project):
-    new = {"test_new": (2.0, False), "test_recorded_as_slow": (0.01, False), "test_gone": (5.0, False)}
-    tiers.record(project, {f"tests/test_a.py::{name}": each for name, each in new.items()})
-    assert {test.partition("::")[2]: took for test, took in tiers.read(project).items()} == {
-        "test_new": 2.0,
-        "test_kept_quick": 9,
-        "TestMarked::test_recorded_as_quick": 0.01,
-    }
+def test_the_record_has_one_line_for_each_file_that_exists(project):
+    add(project, "test_kept.py", "", 5)
+    add(project, "test_gone.py", "", 5)
+    (project / "tests/test_gone.py").unlink()
+    new = {"a": (1, None), "b": (2, None), "c": (4, "quick"), "d": (8, "slow")}
+    durations.record(project, {f"tests/test_a.py::{name}": each for name, each in new.items()})
+    assert [line.split() for line in (project / durations.RECORD).read_text().splitlines()[2:]] == [
+        ["4.00", "3.00", "2", "tests/test_a.py"],
+        ["0.00", "5.00", "1", "tests/test_kept.py"],
+    ]

@@ -14,16 +14,7 @@ SHRINK = "HOLDFAST_MODEL_SHRINK" in os.environ
 
 
 @pytest.mark.timeout(0 if SHRINK else 300)
-@pytest.mark.parametrize(
-    "number",
-    [
-        pytest.param(int(FIRST), marks=pytest.mark.quick),
-        *(
-            pytest.param(later, marks=pytest.mark.slow)
-            for later in range(int(FIRST) + 1, int(LAST or FIRST) + 1)
-        ),
-    ],
-)
+@pytest.mark.parametrize("number", range(int(FIRST), int(LAST or FIRST) + 1))
 def test_readers_and_statuses_agree_with_the_model(number):
     @seed(number)
     class SeededShop(Shop):

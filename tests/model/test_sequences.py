@@ -39,6 +39,7 @@ def test_a_letter_that_its_route_would_not_copy_stays_listed():
         shop.redrive()
 
 
+@pytest.mark.quick
 def test_stuck_records_are_retried_given_up_and_discarded():
     with started(ordering="key", orders=[(key, LARGE, 1) for key in "abcabc"]) as shop:
         shop.consume("join", dict.fromkeys("abc", "park"))
@@ -204,7 +205,6 @@ def test_parked_and_waiting_records_are_given_up_with_their_object(ordering):
         shop.erase((ORDERS,), "c")
 
 
-@pytest.mark.slow
 def test_a_pattern_skips_dead_letters_of_dead_letters():
     with started(orders=[(key, LARGE, 1) for key in "abc"]) as shop:
         shop.consume("join", dict.fromkeys("abc", "reject"))
@@ -215,7 +215,6 @@ def test_a_pattern_skips_dead_letters_of_dead_letters():
         shop.review()
 
 
-@pytest.mark.slow
 def test_a_repair_leaves_out_copies_listed_letters_and_erased_keys():
     orders = [("a", SMALL, 1), ("b", LARGE, 1), ("b", TEXT, 1), ("c", SMALL, 1)]
     with started(route_where=ABOVE_FIVE, orders=orders) as shop:
@@ -227,7 +226,6 @@ def test_a_repair_leaves_out_copies_listed_letters_and_erased_keys():
         shop.repair_route("gather")
 
 
-@pytest.mark.slow
 def test_a_repair_reads_the_archive_and_refuses_a_gap_in_the_target():
     with started(route_where=ABOVE_FIVE, orders=[("a", SMALL, 1), ("b", LARGE, 1)]) as shop:
         shop.run_routes()
@@ -255,7 +253,6 @@ def test_a_repair_reads_the_archive_and_refuses_a_gap_in_the_target():
         system.close()
 
 
-@pytest.mark.slow
 def test_where_finds_the_copy_of_a_redriven_record_that_would_fail_again():
     with started(route_where=ABOVE_FIVE, orders=[("a", TEXT, 1)]) as shop:
         shop.run_routes()
@@ -264,7 +261,6 @@ def test_where_finds_the_copy_of_a_redriven_record_that_would_fail_again():
         shop.change_route("gather", ABOVE_FIVE)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("answer", ["reject", "park", "fail"])
 def test_a_withdrawal_takes_the_letters_redrives_and_parked_records_from_before_and_after_its_preview(answer):
     orders = [("a", LARGE, 1), ("b", SMALL, 1), ("a", SMALL, 2)]
@@ -273,7 +269,6 @@ def test_a_withdrawal_takes_the_letters_redrives_and_parked_records_from_before_
         shop.withdraw(where=ABOVE_FIVE, meanwhile=dict.fromkeys("ab", answer))
 
 
-@pytest.mark.slow
 def test_a_repair_restores_copies_that_were_withdrawn_from_the_target_but_not_those_of_withdrawn_originals():
     with started(orders=[("a", LARGE, 1), ("b", SMALL, 1)]) as shop:
         shop.run_routes()
@@ -283,7 +278,6 @@ def test_a_repair_restores_copies_that_were_withdrawn_from_the_target_but_not_th
         assert [record.key for record in shop.model.stored("ledger")] == ["b"]
 
 
-@pytest.mark.slow
 def test_the_model_finds_a_withdrawal_that_removes_one_record_too_many():
     bug, orders = SABOTAGES["withdraws_one_more"], [("a", LARGE, 1), ("b", SMALL, 1)]
     with (

@@ -33,6 +33,7 @@ def since(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, Feature]]:
     later_fields._later.cache_clear()
 
 
+@pytest.mark.quick
 def test_an_operation_is_unknown_below_its_level(since: dict[str, Feature]) -> None:
     since["holdfast.v1.Op.sweep"] = Feature(2, "it needs")
     replica = Replica(level=1)

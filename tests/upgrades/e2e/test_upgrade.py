@@ -118,7 +118,6 @@ async def check_replicas(cluster: LocalCluster, published: dict[str, int]) -> No
     assert len({cluster.digest(node, index) for node in cluster.brokers}) == 1
 
 
-@pytest.mark.slow
 def test_a_released_process_runs_released_code(released_tree: Path) -> None:
     program = "import holdfast, holdfast.rpc.settings as b; print(holdfast.__file__, b.__file__, sep='\\n')"
     done = subprocess.run(
@@ -157,13 +156,7 @@ def wait_told(cluster: LocalCluster, level: int) -> None:
 
 @pytest.mark.release(but=[str(FIRST), str(LATEST - 1)])
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize(
-    "level",
-    [
-        *(pytest.param(old, marks=pytest.mark.slow) for old in range(FIRST, LATEST - 1)),
-        pytest.param(LATEST - 1, marks=pytest.mark.quick),
-    ],
-)
+@pytest.mark.parametrize("level", range(FIRST, LATEST))
 async def test_brokers_are_upgraded_one_by_one_and_back(
     tmp_path: Path, released_tree: Path, draw: random.Random, level: int
 ) -> None:
@@ -208,7 +201,6 @@ async def test_a_secure_cluster_is_rolled_back_after_all_brokers_were_upgraded(
             await check_replicas(cluster, published)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 def test_the_upgrade_command_fails_beside_an_old_broker_whichever_broker_leads(
     tmp_path: Path, capsys
@@ -231,7 +223,6 @@ def test_the_upgrade_command_fails_beside_an_old_broker_whichever_broker_leads(
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_an_old_broker_that_comes_back_too_late_does_no_harm(
     tmp_path: Path, released_tree: Path
@@ -264,7 +255,6 @@ async def test_an_old_broker_that_comes_back_too_late_does_no_harm(
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(
     tmp_path: Path, released_tree: Path
