@@ -164,7 +164,6 @@ async def test_a_file_does_not_take_a_group_across_a_repartitioning(bus, sources
     assert not await planned(bus, text, strict=strict)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("strict", [False, True])
 async def test_apply_leaves_the_route_of_a_repartitioning_alone(bus, strict):
     route = await start(bus, "parcels", "v2", partitions=2)

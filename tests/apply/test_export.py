@@ -88,7 +88,6 @@ async def seen_by_a_client(bus):
     return [{k: v for k, v in asdict(each).items() if not k.endswith("_at")} for each in found if each]
 
 
-@pytest.mark.slow
 @settings(max_examples=20, phases=[Phase.generate])
 @given(st.data())
 def test_an_export_applied_to_an_empty_cluster_gives_the_same_export(data):
@@ -153,7 +152,6 @@ async def change_at_random(bus, draw):
         await draw(st.sampled_from(steps))()
 
 
-@pytest.mark.slow
 @settings(max_examples=15, phases=[Phase.generate])
 @given(st.data())
 def test_the_strict_check_fails_exactly_when_a_new_export_would_differ(data):

@@ -19,8 +19,6 @@ from holdfast.testing import TestBus
 from holdfast.testing.scratch import scratch_like
 from tests.apply.kit import apply, empty_cluster, exported, passes, plan_of, planned
 
-pytestmark = pytest.mark.slow
-
 TOPICS = '[topics.orders]\n[topics.refunds]\n[topics."orders.dead"]\n'
 FILE = f'handlers = ["shop_worker:bus"]\n{TOPICS}'
 TENANTS = {"ordering": "key", "fair_by": "key"}

@@ -8,8 +8,6 @@ import pytest
 from holdfast.cli.framework import session
 from holdfast.cli.framework.options import find_target
 
-pytestmark = pytest.mark.slow
-
 MODULE = """
 import os, holdfast
 os.environ.update({variables})

@@ -235,7 +235,6 @@ class Interrupted:
         return call
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("by_a_replica", [False, True])
 async def test_a_run_that_is_interrupted_at_any_step_can_be_repeated_or_completed(by_a_replica):
     text = EXAMPLE.replace("cron =", "paused = true\ncron =") + 'consume = ["a", "b"]'

@@ -50,7 +50,6 @@ async def test_reverting_a_commit_undoes_its_options_and_grants(bus):
     assert "refuses invalid records" in " ".join(each for change in changes for each in change.warnings)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("entry", "key", "value"),
     [

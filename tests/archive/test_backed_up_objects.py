@@ -17,8 +17,6 @@ from tests.support.archiving_broker import files
 
 from .kit import VALUES, Cluster, archived_values
 
-pytestmark = pytest.mark.slow
-
 
 class Site(Cluster):
     """Has archived ``VALUES`` in one object. The cleaning job leaves dead objects for an hour."""

@@ -14,8 +14,6 @@ from holdfast.v1 import log_pb2
 
 from .kit import VALUES, Cluster
 
-pytestmark = pytest.mark.slow
-
 STRAY = "ab/1/000000000009.chunks"
 
 

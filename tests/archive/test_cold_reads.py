@@ -393,7 +393,6 @@ async def test_a_dead_letter_waits_for_its_record_while_acks_go_on(system):
     assert [each.key async for each in system.bus.dead_letters("dead")] == [b"k0"]
 
 
-@pytest.mark.slow
 @virtual
 async def test_finding_a_record_waits_for_a_chunk_of_a_trimmed_dead_letter_topic(system, monkeypatch):
     bus = system.bus

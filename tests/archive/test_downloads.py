@@ -12,8 +12,6 @@ from holdfast.storage.chunks import DamagedChunkError
 
 from .kit import VALUES, Cluster
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def cluster(request):

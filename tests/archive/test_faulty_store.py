@@ -1,14 +1,10 @@
 """The simulator's guest ``archive`` passes with a faulty store, and notices an archive that stands still."""
 
-import pytest
-
 from holdfast.chaos.sim.__main__ import main
 from holdfast.chaos.sim.bucket import FaultyBucket
 from holdfast.chaos.sim.plan import Plan
 from holdfast.chaos.sim.run import run
 from holdfast.cluster.levels import LATEST
-
-pytestmark = pytest.mark.slow
 
 SHORT = Plan(49, 1, 1, 1.0, (), guests=("archive",), level=LATEST)
 

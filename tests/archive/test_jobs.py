@@ -270,7 +270,6 @@ def test_the_archive_moves_only_to_a_complete_copy(cluster):
     assert cluster.archived() == 2 * VALUES
 
 
-@pytest.mark.slow
 def test_archiving_frees_a_full_disk_whose_log_entries_are_shared(cluster):
     for node in cluster.sim.nodes.values():
         node.store._quota = QUOTA

@@ -18,8 +18,6 @@ from holdfast.v1 import log_pb2
 
 from .kit import VALUES, Cluster, archived_values
 
-pytestmark = pytest.mark.slow
-
 SECRET = b"12 St James's Square"
 
 

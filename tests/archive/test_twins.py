@@ -19,8 +19,6 @@ from holdfast.storage import archive
 
 from .kit import VALUES, Cluster, Original, archiving
 
-pytestmark = pytest.mark.slow
-
 
 class Copy(Original):
     def __init__(self, snapshot, bucket):

@@ -82,7 +82,6 @@ def test_a_short_jump_removes_nothing_early_and_stops_neither_retention_nor_lag(
     assert sum("holdfast cluster rewind-clock" in text for text in warnings) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("how", ["the leader's clock jumps", "a broker with such a clock begins to lead"])
 def test_a_jump_that_lasts_counts_after_the_wait(stage, how):
     async def story(bus):

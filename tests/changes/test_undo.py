@@ -10,8 +10,6 @@ from holdfast.settings.topics import TOPIC_LIMITS
 
 from .kit import bus, printed_undo, run, state_of  # noqa: F401
 
-pytestmark = pytest.mark.slow
-
 ROUTE = "route set big --topic orders --to out --where 'json.n > 3' --dead-letter dead"
 SCHEDULE = "schedule set nightly out report --cron '30 2 * * *' --timezone Europe/Berlin"
 REPLAY = "group replay start fix --group billing --from earliest --rate 5"

@@ -102,7 +102,6 @@ def test_a_lost_record_fails_the_test(calls, monkeypatch, capsys):
     assert "lost-record: single0:3" in capsys.readouterr().out
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("disconnect", ["echo connection lost >&2; exit 1", "printf '{\"pub'; exit 0"])
 def test_the_verdict_outlives_broken_connections(calls, monkeypatch, capsys, disconnect):
     monkeypatch.setenv("BREAK", disconnect)
@@ -112,7 +111,6 @@ def test_the_verdict_outlives_broken_connections(calls, monkeypatch, capsys, dis
     assert "acked=45 lost=0" in capsys.readouterr().out
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("phase", "reason"), [("Failed", "the clients' traceback"), ("Running", "refused")])
 def test_a_missing_verdict_fails_the_test(calls, monkeypatch, capsys, phase, reason):
     monkeypatch.setenv("BREAK", 'case "$*" in *verdict) echo refused >&2; exit 1 ;; esac')
@@ -122,7 +120,6 @@ def test_a_missing_verdict_fails_the_test(calls, monkeypatch, capsys, phase, rea
     assert reason in capsys.readouterr().out.split("there is no verdict on lost records")[1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("step", ["rollout", "vacuum"])
 def test_an_unready_broker_stops_the_step_but_not_the_verdict(calls, monkeypatch, capsys, step):
     monkeypatch.setenv("FAILING", "cluster status")
@@ -131,7 +128,6 @@ def test_an_unready_broker_stops_the_step_but_not_the_verdict(calls, monkeypatch
     assert "acked=45 lost=0" in capsys.readouterr().out
 
 
-@pytest.mark.slow
 async def test_a_repeated_question_gets_the_first_answer(tmp_path, monkeypatch):
     monkeypatch.setattr(questions, "FOLDER", tmp_path)
     with subprocess.Popen(questions.ask_command("pauses-0")) as disconnected:

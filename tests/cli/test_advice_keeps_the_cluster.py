@@ -149,7 +149,6 @@ def test_a_terminal_never_wraps_a_command(run, monkeypatch):
     assert "`holdfast topic update orders --no-protected --context staging`" in refused.splitlines()
 
 
-@pytest.mark.slow
 def test_the_records_and_errors_of_users_stay_as_they_are(run):
     bus = run.bus
     bus.create_topic("dead")
@@ -183,7 +182,6 @@ def test_the_records_and_errors_of_users_stay_as_they_are(run):
     assert "next: holdfast group retries retrying --context staging\n" in found
 
 
-@pytest.mark.slow
 def test_the_hint_for_a_replayed_record_acts_on_the_replay(run):
     run.bus.publish("orders", b"1")
 
@@ -268,7 +266,6 @@ def test_the_last_line_of_a_worker_names_the_cluster_of_its_program(run, monkeyp
     assert f"holdfast group delete billing {ending} [" in run("run app:bus", status=1).err
 
 
-@pytest.mark.slow
 def test_vacuum_keeps_the_context_of_the_environment(run, monkeypatch, tmp_path):
     with embedded_broker_sync(tmp_path / "data"):
         pass
@@ -276,7 +273,6 @@ def test_vacuum_keeps_the_context_of_the_environment(run, monkeypatch, tmp_path)
     assert "`holdfast cluster status --context staging`" in run(f"vacuum --data-dir {tmp_path}/data").err
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("dead_letter", [None, "dead"])
 def test_retries_offer_a_dead_letter_only_to_a_group_that_has_such_a_topic(run, dead_letter):
     @run.bus.subscriber("orders", group="billing", dead_letter=dead_letter)
@@ -288,7 +284,6 @@ def test_retries_offer_a_dead_letter_only_to_a_group_that_has_such_a_topic(run, 
     assert ("put dead-letter" in run("group retries billing").err) == bool(dead_letter)
 
 
-@pytest.mark.slow
 def test_doctor_counts_the_other_stuck_records_of_a_group(run):
     @run.bus.subscriber("orders", group="billing", ordering="key")
     async def fail(_: bytes):

@@ -218,7 +218,6 @@ async def test_concurrent_calls_with_and_without_idempotency_keys_store_each_rec
     assert broker.stored == [b"a", b"k", b"b"]
 
 
-@pytest.mark.slow
 def test_publish_names_the_backlog_limit_that_holds_it_up(commands):
     commands("topic create orders --backlog ledger=10")
 

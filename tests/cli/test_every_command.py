@@ -114,7 +114,6 @@ NEEDS = {
 TIMES = [(words, each) for words, each in PARAMETERS if re.search("TIME|POSITION", each.metavar or "")]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("words", "option"), TIMES, ids=[" ".join([*w, o.opts[0]]) for w, o in TIMES])
 def test_every_time_may_be_relative(words, option, monkeypatch):
     def stop(*_):

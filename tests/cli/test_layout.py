@@ -15,7 +15,6 @@ from holdfast.cli.output.printing import print_json, print_table, say
 CELLS = st.lists(st.text("ab-/語", min_size=1, max_size=30), max_size=6).map(" ".join)
 
 
-@pytest.mark.slow
 @given(st.integers(1, 11).flatmap(lambda n: st.lists(st.tuples(*[CELLS] * n), min_size=1, max_size=3)))
 def test_any_table_fits_80_columns_and_loses_no_word(rows):
     lines = table_lines([f"C{number}" for number in range(len(rows[0]))], rows, 80)

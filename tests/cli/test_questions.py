@@ -139,7 +139,6 @@ def _stopped_after_the_question(monkeypatch):
     monkeypatch.setattr("holdfast.cli.actions.consuming.print_group", consume)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("_stopped_after_the_question")
 @pytest.mark.parametrize("command", NUMBERS)
 def test_the_numbers_are_in_the_question_and_are_printed_with_yes(shop, command):
@@ -157,7 +156,6 @@ def test_the_numbers_are_in_the_question_and_are_printed_with_yes(shop, command)
         assert numbers not in done.out
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("_stopped_after_the_question")
 def test_new_questions_are_asked_only_in_a_terminal_and_only_if_needed(shop):
     assert "it would skip 9" in shop("group update idle --where 'json.n >= 9'").err
@@ -171,14 +169,12 @@ def test_new_questions_are_asked_only_in_a_terminal_and_only_if_needed(shop):
     assert "add --yes" in shop("group seek idle --to latest", status=USAGE).err
 
 
-@pytest.mark.slow
 def test_the_removal_of_a_filter_gives_no_advice_to_correct_it(shop):
     assert "correct the filter" in shop("group update idle --where 'json.n >= 9'").err
     removed = shop("group update idle --where none").err
     assert "to return to the present position: holdfast group seek idle" in removed
 
 
-@pytest.mark.slow
 def test_a_route_asks_only_in_a_terminal_and_only_for_another_filter(shop):
     line = "route set copy -t orders --to copies"
     assert "it would skip 6" in shop(f"{line} --where 'json.n > 5'").err
@@ -187,7 +183,6 @@ def test_a_route_asks_only_in_a_terminal_and_only_for_another_filter(shop):
     assert "removes the filter" in shop(line, answer=False, status=1).questions[0]
 
 
-@pytest.mark.slow
 def test_a_filters_count_says_if_it_is_a_sample(shop, monkeypatch):
     assert "sample" not in shop("group update idle --where 'json.n > 5'").err
     monkeypatch.setattr(counts, "_SAMPLE", 4)
@@ -195,7 +190,6 @@ def test_a_filters_count_says_if_it_is_a_sample(shop, monkeypatch):
     assert "skip 1 of the latest 4 records, which are only a sample of all 10" in said
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("group", "window", "count"),
     [("idle", "earliest", 3), ("idle", "1 --to 2", 1), ("billing", "earliest -t 'ord*'", 8)],
@@ -205,7 +199,6 @@ def test_a_named_replay_first_says_how_many_records_it_repeats(shop, group, wind
     assert shop.bus.replay_info("r").total == count
 
 
-@pytest.mark.slow
 def test_an_earlier_compaction_is_counted_and_stops_no_script(shop):
     shop.bus.change_topic("orders", compact_after_ms=86_400_000)
     Path("bus.toml").write_text('topics.orders.compact_after = "1h"')
@@ -215,26 +208,22 @@ def test_an_earlier_compaction_is_counted_and_stops_no_script(shop):
     assert numbers in shop("topic update orders --compact-after 1h").err
 
 
-@pytest.mark.slow
 def test_a_topics_deletion_names_the_groups_that_it_did_not_count(shop, monkeypatch):
     monkeypatch.setattr(counts, "_MAX_LISTED", 1)
     assert "2 more groups was not counted" in shop("topic delete orders --yes").err
 
 
-@pytest.mark.slow
 def test_a_seek_counts_only_the_parked_records_that_it_passes(shop):
     (question,) = shop("group seek billing -t orders --to 5", answer=False, status=1).questions
     assert "(1 parked)" in question
 
 
-@pytest.mark.slow
 def test_a_count_that_lacks_a_grant_stops_no_command(shop, monkeypatch):
     answer_with(monkeypatch, "topic", PermissionDeniedError("no grant on orders"))
     assert "could not be counted: no grant" in shop("group seek idle --to earliest --yes").err
     assert shop.bus.lag("idle")[0].floor == 0
 
 
-@pytest.mark.slow
 def test_only_a_counted_loss_stops_a_script_that_updates_a_topic(shop, monkeypatch):
     async def too_slow(*_):
         raise TimeoutError
@@ -246,7 +235,6 @@ def test_only_a_counted_loss_stops_a_script_that_updates_a_topic(shop, monkeypat
     assert shop.bus.topic("orders").retention_ms == 60_000
 
 
-@pytest.mark.slow
 def test_a_slow_count_gives_way_to_an_upper_bound(shop, monkeypatch):
     erase = Client.erase
 
@@ -262,7 +250,6 @@ def test_a_slow_count_gives_way_to_an_upper_bound(shop, monkeypatch):
     assert "erased 1 record" in done.out
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("file", "numbers"),
     [
@@ -280,7 +267,6 @@ def test_the_plan_of_apply_has_the_numbers(shop, file, numbers):
     assert numbers in shop("apply bus.toml --check", status=1).out
 
 
-@pytest.mark.slow
 def test_a_plan_promises_no_records_that_will_not_come(shop):
     Path("bus.toml").write_text('groups.late = {topics = ["orders"], start = "latest"}')
     assert "warning" not in shop("apply bus.toml --yes").out

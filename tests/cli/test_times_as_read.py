@@ -100,7 +100,6 @@ def test_other_positions_and_commands_that_only_read_say_nothing(said, words, ar
     assert said("EST5", words, arguments, text).startswith("holdfast: no broker")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("entry", ["groups.g]", "routes.r]\nto = 'u'"])
 @pytest.mark.parametrize(
     ("start", "is_told", "warns"),

@@ -23,8 +23,6 @@ from holdfast.testing import TestBus, embedded, embedded_broker_sync, embedded_s
 from scripts.reference.python import _MODULES
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.slow
-
 #: Programs get these from a call, and never pass them a client.
 MADE_BY_HOLDFAST = {"SyncClient", "SyncSubscription", "SyncTable", "SyncTestBus", "Table"}
 #: This is kombu's class, whose `client` is a connection of kombu.

@@ -5,8 +5,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).resolve().parents[2]
 
 PROGRAM = """
@@ -48,7 +46,6 @@ def test_no_overload_returns_a_mere_awaitable():
     assert not [each for each in returns if "Awaitable" in each]
 
 
-@pytest.mark.slow
 def test_mypy_reports_each_forgotten_await(tmp_path):
     (tmp_path / "app.py").write_text(PROGRAM)
     command = [sys.executable, "-m", "mypy", tmp_path / "app.py"]

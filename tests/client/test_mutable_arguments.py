@@ -13,8 +13,6 @@ from holdfast.integrations.arrow import scan
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def bus():

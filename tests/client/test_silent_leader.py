@@ -15,8 +15,6 @@ from holdfast.v1 import bus_pb2
 from holdfast.v1.methods import EventBus
 from tests.support.sim_stage import Stage
 
-pytestmark = pytest.mark.slow
-
 SOON = 0.3
 
 

@@ -13,8 +13,6 @@ from holdfast.storage import journal, references, snapshot
 from holdfast.storage.port import Table
 from tests.cold.cold_files import append
 
-pytestmark = pytest.mark.slow
-
 _SWEEP = """
 import pathlib, sys
 from holdfast.storage import identity, journal

@@ -13,7 +13,7 @@ from holdfast.storage.loading import load_all
 from holdfast.storage.port import FOR_DELETION, WHOLE, Table
 from tests.cold.cold_files import append, command, counted
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="hints need Linux")]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="hints need Linux")
 JOURNAL, LARGE = Table.JOURNAL, 260_000
 
 

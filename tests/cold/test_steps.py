@@ -12,7 +12,6 @@ from holdfast.cluster.raft.disk_reads import DiskReads
 from holdfast.rpc.access.dead_letters import LetterAccess, is_copy_of_origin
 from holdfast.storage import journal
 
-pytestmark = pytest.mark.slow
 STEPS = [*READERS, *REMOVERS]
 
 

@@ -31,7 +31,6 @@ def owners(folder):
     return {(each.lstat().st_uid, each.lstat().st_gid) for each in folder.rglob("*")}
 
 
-@pytest.mark.slow
 async def test_serve_backup_restore_vacuum_and_recover(tmp_path):
     data, backups, restored = (users_folder(tmp_path / name) for name in ("data", "backups", "restored"))
     async with embedded_broker(data) as address, holdfast.connect(address) as bus:

@@ -162,7 +162,6 @@ def test_the_oldest_batches_under_a_limit_of_size_wait_only_while_publishing_goe
     assert all(row.changed_at for row in rows(replica))
 
 
-@pytest.mark.slow
 def test_the_longest_step_does_not_grow_with_the_number_of_entries(monkeypatch):
     """A step runs on the broker's event loop, so all calls wait for it."""
     monkeypatch.setattr(reclaiming, "STEP_WORK", 200)

@@ -87,7 +87,6 @@ def test_with_many_times_no_tombstone_expires_early():
     assert len(compactions.read(replica.w, topic, 0).tombstones) <= 64
 
 
-@pytest.mark.slow
 def test_a_crash_at_any_step_never_brings_a_deleted_key_back():
     """nats-io/nats-server#8505: a purged key came back after its marker had expired and a kill."""
     replica, topic = compacted(*(f"a={n} k{n}=1" for n in range(600)), "a=")

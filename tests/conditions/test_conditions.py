@@ -127,7 +127,6 @@ def test_the_pointer_stands_below_the_mistake_in_a_long_text():
 PIECES = "key json headers . a [ ] ( ) 0 1.5 - ! == < in && || ' '' \\ , has size timestamp contains".split()  # noqa: SIM905
 
 
-@pytest.mark.slow
 @given(st.lists(st.sampled_from(PIECES) | st.text(max_size=2)).map("".join), st.binary(max_size=8))
 def test_no_text_and_no_record_raises_another_error(text, data):
     with suppress(InvalidArgumentError, EvaluationError):

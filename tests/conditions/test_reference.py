@@ -83,7 +83,7 @@ def reference():
     return evaluate
 
 
-@pytest.mark.slow
+@pytest.mark.slow  # `make test` does not install the reference.
 @settings(max_examples=400, deadline=None)
 @given(
     st.lists(CONDITIONS | TESTS, min_size=3, max_size=3),

@@ -38,7 +38,6 @@ def fields_in(warnings):
     return [each.partition(" reads ")[2].partition(", which")[0] for each in warnings]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("schema", "cases"),
     [
@@ -120,7 +119,6 @@ async def test_a_check_that_fails_says_so_and_does_not_fail_the_command(client, 
     assert warning.startswith("conditions were not compared with schemas: no leader")
 
 
-@pytest.mark.slow
 async def test_apply_warns_before_and_after_a_change_and_never_fails_for_it():
     schema = '[schemas.orders]\ndocument = \'{"properties": {"cents": {}}}\'\n'
     route = '[routes.big]\ntopics = "orders"\nto = "fraud"\nwhere = "has(json.euros)"\n'

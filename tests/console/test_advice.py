@@ -13,8 +13,6 @@ from holdfast import Nack
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings
 
-pytestmark = pytest.mark.slow
-
 
 def shown_page(advice, address, **query):
     async def get():

@@ -92,7 +92,6 @@ async def test_the_vacuum_notice_ranks_below_the_problems_of_groups(shop, monkey
     assert page.index("Group billing is") < page.index("may still hold erased records")
 
 
-@pytest.mark.slow
 async def test_busy_groups_do_not_hide_a_group_without_workers(shop):
     async with AsyncExitStack() as members:
         await shop.bus.publish_many("large", [b"1", b"2"])
@@ -106,7 +105,6 @@ async def test_busy_groups_do_not_hide_a_group_without_workers(shop):
         assert page.index("Group billing is") < page.index("See what its records wait for")
 
 
-@pytest.mark.slow
 async def test_a_long_job_is_shown_as_running_until_its_time_is_over(shop):
     await shop.bus.publish("orders", b"1", key="ada")
     async with shop.bus.join("billing", call_timeout=400) as member:
@@ -124,7 +122,6 @@ async def test_a_long_job_is_shown_as_running_until_its_time_is_over(shop):
         assert "on time" not in await get(shop, "/groups")
 
 
-@pytest.mark.slow
 async def test_the_list_of_groups_does_not_wait_for_a_leader(shop, monkeypatch):
     await shop.bus.publish("orders", b"1", key="ada")
     async with shop.bus.join("billing"):
@@ -134,7 +131,6 @@ async def test_the_list_of_groups_does_not_wait_for_a_leader(shop, monkeypatch):
         assert "behind</" in await asyncio.wait_for(get(shop, "/groups"), 20)
 
 
-@pytest.mark.slow
 async def test_a_record_near_the_end_of_its_retention_is_shown_on_both_pages(shop):
     await shop.bus.change_topic("orders", retention_ms=100_000)
     await shop.bus.publish("orders", b"x")
@@ -145,7 +141,6 @@ async def test_a_record_near_the_end_of_its_retention_is_shown_on_both_pages(sho
     assert "a record has used 60% of the retention of orders" in await get(shop, "/groups/billing")
 
 
-@pytest.mark.slow
 async def test_a_group_that_may_lose_records_is_not_green_in_the_lists(shop):
     await shop.bus.change_topic("orders", retention_ms=60_000)
     await shop.bus.publish("orders", b"x")
@@ -213,7 +208,6 @@ async def test_an_empty_cluster_has_every_page_and_suggests_real_commands(world)
     assert len(check_commands(pages)) >= 8
 
 
-@pytest.mark.slow
 async def test_every_link_works_markup_stays_text_and_every_command_parses(shop):
     bus, text = shop.bus, MARKUP + "\u202e"
     await bus.set_route("large", "orders", to="large", where=f"key != '{MARKUP}'")
@@ -684,7 +678,6 @@ async def test_an_action_on_an_error_covers_the_counted_records_and_no_others(sh
     assert len(shop.test.dead_letters("dead")) == letters
 
 
-@pytest.mark.slow
 async def test_the_lists_of_stuck_records_and_dead_letters_label_key_and_tenant(world):
     for topic in ("orders", "dead"):
         await world.bus.create_topic(topic, partitions=1)
@@ -699,7 +692,6 @@ async def test_the_lists_of_stuck_records_and_dead_letters_label_key_and_tenant(
     assert f"Key 7 Tenant {MARKUP}" in words(await get(world, "/dead-letters/dead"))
 
 
-@pytest.mark.slow
 async def test_a_groups_page_shows_the_dead_letters_that_its_pattern_skipped(world):
     await world.bus.create_topic("orders.dead", partitions=1)
     await world.bus.publish("orders.dead", "bad", headers={"holdfast-dead-nested": "orders.dead"})
@@ -745,7 +737,6 @@ async def test_each_page_says_which_cluster_its_commands_are_for(shop):
         assert "a:1" not in for_strangers
 
 
-@pytest.mark.slow
 async def test_a_key_within_its_retry_policy_is_not_called_stuck_in_its_first_minute(shop):
     await handle(shop, [lambda record: record.nack(error="not yet")])
     for seconds, heading in ((45, "Retrying keys"), (30, "Stuck keys")):

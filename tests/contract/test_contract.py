@@ -20,10 +20,6 @@ ONCE = ("django_once", "async_once", "sync_once")
 VERSIONS = [f"{key}{version}" for version in range(6) for key in "abc"]
 
 
-def slow(*ways):
-    return [pytest.param(way, marks=pytest.mark.slow) for way in ways]
-
-
 @pytest.fixture(scope="module")
 def postgres():
     if find() is None:
@@ -32,7 +28,7 @@ def postgres():
         yield server
 
 
-@pytest.fixture(params=["handler", "join", "receive", "testbus", *slow("http", "django", *ONCE)])
+@pytest.fixture(params=["handler", "join", "receive", "testbus", "http", "django", *ONCE])
 def way(request):
     return request.param
 
@@ -110,7 +106,6 @@ def test_order_survives_a_killed_worker(world):
     assert_each_key_ends_in_order(world)
 
 
-@pytest.mark.slow
 def test_order_survives_the_death_of_the_leader_and_a_worker(cluster):
     cluster.define(partitions=2)
     cluster.handle = lambda call: cluster.sleep(0.1)
@@ -125,7 +120,6 @@ def test_order_survives_the_death_of_the_leader_and_a_worker(cluster):
 
 
 @pytest.mark.parametrize("how", ["crash", "planned"])
-@pytest.mark.slow
 def test_a_live_worker_keeps_its_record_through_a_change_of_leader(cluster, how):
     cluster.define()
     cluster.publish("a0", "a1")
@@ -142,7 +136,6 @@ def test_a_live_worker_keeps_its_record_through_a_change_of_leader(cluster, how)
 # -- attempts and dead letters -------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_attempts_survive_a_change_of_leader_and_end_in_a_dead_letter(cluster):
     cluster.define(attempts=3)
     cluster.publish("a0", "a1")
@@ -211,7 +204,7 @@ def test_the_records_of_a_killed_worker_come_again(world):
     assert second.at - first.at == pytest.approx(wait, abs=0.5)
 
 
-@pytest.mark.parametrize("way", ["handler", "join", "receive", "http", *slow("django")])
+@pytest.mark.parametrize("way", ["handler", "join", "receive", "http", "django"])
 @pytest.mark.parametrize("ordering", ["key"])
 def test_a_frozen_worker_loses_its_records_after_the_ack_timeout(world):
     world.define()
@@ -226,7 +219,7 @@ def test_a_frozen_worker_loses_its_records_after_the_ack_timeout(world):
     assert ACK_TIMEOUT - 0.1 <= world.calls[1].at - world.calls[0].at <= ACK_TIMEOUT + 2
 
 
-@pytest.mark.parametrize("way", slow(*ONCE))
+@pytest.mark.parametrize("way", ONCE)
 @pytest.mark.parametrize("ordering", ["key"])
 def test_a_frozen_workers_transaction_holds_up_only_its_own_key(world):
     world.define(attempts=2)
@@ -277,7 +270,7 @@ def test_a_call_that_exceeds_the_longest_lease_fails(world):
         ("join", 2),
         ("receive", 2),
         ("testbus", 2),
-        pytest.param("django", 2, marks=pytest.mark.slow),
+        ("django", 2),
     ],
 )
 def test_the_retry_of_a_call_that_hangs_goes_to_another_worker(world, workers):
@@ -296,7 +289,7 @@ def test_the_retry_of_a_call_that_hangs_goes_to_another_worker(world, workers):
         assert world.dead_letters() == []
 
 
-@pytest.mark.parametrize("way", slow(*ONCE))
+@pytest.mark.parametrize("way", ONCE)
 @pytest.mark.parametrize("ordering", ["key"])
 @pytest.mark.parametrize(("looks", "attempts"), [(False, [1]), (True, [1, 2])])
 def test_a_late_call_counts_unless_it_has_seen_that_its_record_is_lost(world, looks, attempts):
@@ -374,7 +367,6 @@ def test_a_seek_repeats_the_records_in_order_although_one_is_being_handled(world
     assert world.values() == ["a0", "a1", *["a2"] * goes_on, "a0", "a1", "a2"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("way", ["handler", "receive", "http", "testbus"])
 def test_a_named_replay_reaches_only_workers_that_ask_and_outlasts_the_leader(cluster):
     async def fail_once(call):

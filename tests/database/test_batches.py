@@ -18,8 +18,6 @@ from holdfast.inbox import SqlAlchemyInbox
 from holdfast.inbox.once import mark_call
 from tests.database.site import Effect
 
-pytestmark = pytest.mark.slow
-
 on_postgres = pytest.mark.parametrize("driver", ["psycopg_async", "psycopg"])
 in_task_and_thread = pytest.mark.parametrize("driver", ["psycopg_async", "pysqlite"])
 

@@ -11,8 +11,6 @@ from holdfast.integrations.sqlalchemy import Database
 from holdfast.outbox import SqlAlchemyOutbox
 from tests.database.site import Effect
 
-pytestmark = pytest.mark.slow
-
 
 def book(db, record):
     db.add(Effect(name=record.value.decode()))

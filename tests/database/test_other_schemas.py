@@ -7,8 +7,6 @@ import sqlalchemy as sa
 
 from tests.database.conftest import POSTGRES_DRIVERS
 
-pytestmark = pytest.mark.slow
-
 ODD = 'a :b %s "é'
 
 

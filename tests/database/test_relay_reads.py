@@ -13,8 +13,6 @@ from holdfast.outbox import PostgresOutbox, Relay, SqlAlchemyOutbox
 from holdfast.outbox.pace import Pace
 from tests.support.publishers import Accepting
 
-pytestmark = pytest.mark.slow
-
 LAST_STATEMENTS = "SELECT query FROM pg_stat_activity JOIN pg_locks USING (pid) WHERE locktype = 'advisory'"
 
 

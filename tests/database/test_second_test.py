@@ -9,8 +9,6 @@ import holdfast
 from holdfast.inbox import SqlAlchemyInbox
 from tests.database.site import Effect
 
-pytestmark = pytest.mark.slow
-
 EARLIER = "a mark that this TestBus has not written"
 
 

@@ -17,8 +17,6 @@ from holdfast.integrations.sqlalchemy import Database
 from tests.database.site import Base, Effect
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.slow
-
 
 def fail(*_):
     raise ValueError("no")

@@ -3,7 +3,6 @@
 import re
 from pathlib import Path
 
-import pytest
 from mypy import api as mypy
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -42,7 +41,6 @@ bus.subscriber("orders", group="billing", once=True)  # wrong
 """
 
 
-@pytest.mark.slow
 def test_strict_mypy_reports_only_the_mistakes(tmp_path):
     files = dict(re.findall(r"(?s)<!-- save: (\w+\.py) -->\n```python\n(.*?)```", TUTORIAL))
     assert "worker.py" in files

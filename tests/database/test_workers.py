@@ -17,8 +17,6 @@ from holdfast.testing import TestBus
 from tests.database.site import Base, Effect, Site
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.slow
-
 LOCKS = "SELECT pid FROM pg_locks WHERE locktype = 'advisory'"
 
 

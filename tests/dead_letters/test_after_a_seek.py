@@ -5,7 +5,6 @@ import pytest
 from holdfast import RejectRecord
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("to", "is_fixed", "stage", "letter"),
     [(0, True, "done", None), (0, False, "dead", 1), (1, True, "dead", 0)],

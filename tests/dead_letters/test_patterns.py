@@ -164,7 +164,6 @@ async def test_failing_filters_pass_no_record_in_a_circle(client, test):
     assert [len(test.records(topic)) for topic in GROUPS.values()] == [2, 2]
 
 
-@pytest.mark.slow
 def test_below_level_9_nothing_is_marked_or_skipped_but_the_caller_is_warned(caplog):
     async def story(bus, _):
         await make_groups(bus)
@@ -179,7 +178,6 @@ def test_below_level_9_nothing_is_marked_or_skipped_but_the_caller_is_warned(cap
     assert "holdfast group update audit --exclude orders.audit.dead --exclude orders.dead" in caplog.text
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", ["partition", "key"])
 @pytest.mark.parametrize(
     ("topics", "exclude", "calls", "advice"),

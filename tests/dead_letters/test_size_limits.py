@@ -21,7 +21,6 @@ async def test_a_letter_above_its_topics_limit_is_stored_read_and_redriven(clien
     assert [each.record.value for each in await client.receive("g", wait=0)] == [large]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("limit", [4 << 20, 16 << 20])
 def test_a_deploy_starts_after_a_limit_was_raised(limit):
     async def story(bus, worker):
@@ -34,7 +33,6 @@ def test_a_deploy_starts_after_a_limit_was_raised(limit):
     play(story)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("level", "limit", "made"), [(9, 16 << 20, 16 << 20), (8, 1_000, 1_000 + (16 << 10))]
 )

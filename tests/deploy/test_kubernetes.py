@@ -44,7 +44,7 @@ from .pods import (
 MANUAL = (ROOT / "docs/operate/kubernetes.md").read_text()
 
 
-@pytest.mark.slow
+@pytest.mark.slow  # `make test` does not install kubernetes-validate.
 def test_the_schemas_accept_every_object():
     with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
         import kubernetes_validate
@@ -81,7 +81,6 @@ def test_names_ports_and_sizes_agree(tmp_path):
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_start_rolling_update_and_lost_majority(pods, tmp_path, capsys):
     first = ["--endpoint", pods[0].address]
@@ -134,7 +133,6 @@ def add(pods, member):
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_scaling_recovery_and_restore(five_pods, pods, tmp_path):
     first, backup = pods[0], str(tmp_path / "backup")
@@ -204,7 +202,6 @@ def test_pasted_commands_stop_no_broker_while_another_is_unready(heading):
         assert bool(re.search(r"^(apply|rollout restart|delete pod) ", calls, re.M)) != bool(unready)
 
 
-@pytest.mark.slow
 def test_the_manuals_certificate_names_the_services_and_the_pods(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (line,) = re.findall(r"^    holdfast (security init .*)", MANUAL.replace("\\\n", ""), re.M)
@@ -217,7 +214,6 @@ def test_the_manuals_certificate_names_the_services_and_the_pods(tmp_path, monke
     assert set(names.get_values_for_type(x509.DNSName)) >= wanted | {"*.holdfast-brokers.default.svc"}
 
 
-@pytest.mark.slow
 def test_the_prometheus_rule_has_the_current_alerts():
     rule = yaml.safe_load((OVERLAYS / "monitoring/rules.yaml").read_text())
     alerts = yaml.safe_load((ROOT / "docs/telemetry/alerts.yml").read_text())
@@ -244,7 +240,6 @@ def test_the_network_policy_has_one_rule_for_each_port(kind, name):
         assert sources[7451] == [{"podSelector": policy["podSelector"]}]
 
 
-@pytest.mark.slow
 def test_the_cron_jobs_backup_verifies(endpoint, tmp_path):
     job = BY_NAME["CronJob", "holdfast-backup"]["spec"]["jobTemplate"]["spec"]
     (container,) = job["template"]["spec"]["containers"]
@@ -272,7 +267,6 @@ def test_only_the_pods_group_may_read_a_mounted_key(file):
     assert {volume["secret"]["defaultMode"] for volume in volumes} == {0o440}
 
 
-@pytest.mark.slow
 def test_the_console_passes_its_probes_without_brokers(tmp_path):
     (container,) = BY_NAME["Deployment", "holdfast-console"]["spec"]["template"]["spec"]["containers"]
     port, no_broker = free_ports(2)

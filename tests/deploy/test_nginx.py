@@ -6,8 +6,6 @@ import asyncio
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-import pytest
-
 import holdfast
 from holdfast.chaos.ports import free_ports
 from tests.support.brokers import three
@@ -15,7 +13,7 @@ from tests.support.nginx import needs_nginx, running_nginx
 
 SETTINGS = (Path(__file__).parents[2] / "deploy/nginx/holdfast.conf").read_text()
 
-pytestmark = [pytest.mark.slow, needs_nginx]
+pytestmark = needs_nginx
 
 
 @asynccontextmanager

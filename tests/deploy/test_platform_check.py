@@ -3,12 +3,9 @@
 import subprocess
 import sys
 
-import pytest
-
 from .kit import ROOT
 
 
-@pytest.mark.slow
 def test_a_name_that_macos_lacks_fails_the_check(tmp_path):
     (tmp_path / "flush.py").write_text("import os\n\ndef flush():\n    os.fdatasync(1)\n")
     mypy = f"{sys.executable} -m mypy --platform darwin --cache-dir {ROOT}/.mypy_cache/test"

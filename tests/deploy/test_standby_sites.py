@@ -67,7 +67,6 @@ def wait_for(site, values, *, voters):
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_set_up_switch_disaster_and_the_way_back(east, west, tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("HOLDFAST_CLI_WAIT", "60")

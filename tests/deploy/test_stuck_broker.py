@@ -14,8 +14,6 @@ from tests.support.waiting import eventually_sync
 
 from .kit import Process
 
-pytestmark = pytest.mark.slow
-
 # A thread is stuck for as long as a file with its name exists.
 FAULTS = """
 import pathlib, re, time

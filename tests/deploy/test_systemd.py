@@ -59,7 +59,6 @@ def test_the_settings_suit_each_machine():
         assert loaded.members[node_id].peer.endswith(f":{loaded.peer_listen_address.port}")
 
 
-@pytest.mark.slow
 def test_the_units_command_starts_a_broker_that_a_script_can_wait_for(tmp_path):
     unit = configparser.ConfigParser()
     unit.read_string(UNIT)
@@ -90,7 +89,6 @@ def test_the_units_command_starts_a_broker_that_a_script_can_wait_for(tmp_path):
         broker.kill()
 
 
-@pytest.mark.slow
 def test_sighup_reloads_certificates_and_reports_bad_ones(tmp_path):
     authority = Authority.create()
     folder = authority.issue_broker("n1").write(tmp_path / "tls")
@@ -124,7 +122,6 @@ def notifications():
         yield systemd
 
 
-@pytest.mark.slow
 def test_a_broker_without_a_leader_reports_that_it_serves_and_that_it_stops(tmp_path, notifications):
     assert "\nType=notify\n" in UNIT
     (port,) = free_ports(1, run=2)
@@ -221,7 +218,6 @@ broker.open_store = lambda *args, **options: os.kill(os.getpid(), 15) or open_st
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("plant", [SIGNAL_AT_IMPORT, SIGNAL_AT_OPENING], ids=["import", "opening"])
 def test_sigterm_during_the_start_is_a_clean_stop(tmp_path, plant):
     program = f"import os, sys\n{plant}\nfrom holdfast.cli import main\nmain()"

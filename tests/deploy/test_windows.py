@@ -8,8 +8,6 @@ import os
 import sys
 from pathlib import Path
 
-import pytest
-
 from holdfast.testing import embedded_broker
 
 PROGRAM = """
@@ -74,7 +72,6 @@ main()
 """
 
 
-@pytest.mark.slow
 async def test_client_and_command_line_work_and_brokers_are_refused(tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("HOLDFAST_")}

@@ -23,8 +23,6 @@ from holdfast.outbox import PostgresOutbox, SqliteOutbox
 from tests.docs.mistakes import BLOCKS, PAGE, PARKED, Shop, a_second_later, fill, now, times_of
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 async def shop(request, endpoint, tmp_path, caplog, monkeypatch):

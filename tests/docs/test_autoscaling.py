@@ -3,7 +3,6 @@
 import json
 import subprocess
 
-import pytest
 import yaml
 
 from tests.docs.guide import blocks
@@ -16,7 +15,6 @@ def busy(broker, values, group="invoices", namespace="default"):
 
 
 @needs_promtool
-@pytest.mark.slow
 def test_the_query_counts_the_handlers_of_one_group_once_through_changes_of_leader(tmp_path):
     scaled = yaml.safe_load(blocks("operate/kubernetes.md", "Autoscale workers with KEDA", "yaml")[0])
     query = scaled["spec"]["triggers"][0]["metadata"]["query"]

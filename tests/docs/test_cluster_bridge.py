@@ -31,7 +31,6 @@ def by_key(bus):
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     with (

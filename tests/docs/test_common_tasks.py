@@ -112,7 +112,6 @@ async def test_urgent_work_passes_a_backlog(client, test):
     assert sorted(sent) == ["mail.bulk", "mail.bulk", "mail.urgent"]
 
 
-@pytest.mark.slow
 async def test_each_caller_gets_its_own_result():
     async def build(task):
         return {"of": task["id"]}
@@ -133,7 +132,6 @@ def address():
     return f"127.0.0.1:{free_ports(1, run=4)[0]}"
 
 
-@pytest.mark.slow
 async def test_a_following_process_starts_without_brokers_and_survives_an_outage(tmp_path, address, caplog):
     bus, cache = holdfast.connect(address, connect_timeout=0.2, delivery_timeout=0.5), {}
     logger = logging.getLogger("prices")
@@ -166,7 +164,6 @@ async def test_a_following_process_starts_without_brokers_and_survives_an_outage
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_web_application_answers_503_until_the_brokers_are_up(tmp_path, address):
     from fastapi import HTTPException
 

@@ -15,8 +15,6 @@ from holdfast.inbox import SqlAlchemyInbox
 from holdfast.integrations.sqlalchemy import Database
 from holdfast.testing import TestBus
 
-pytestmark = pytest.mark.slow
-
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 GUIDE = (DOCS / "build/exactly-once.md").read_text() + (DOCS / "operate/upgrading.md").read_text()
 BLOCKS = dict(re.findall(r"(?s)<!-- run: (\w+) -->\n *```python\n(.*?)```", GUIDE))

@@ -34,7 +34,6 @@ def test_every_example_is_run() -> None:
     assert {path.name for path in EXAMPLES.glob("*.py")} == EXPECTED.keys() | SERVED | BRIDGES
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(EXPECTED))
 def test_example(name: str, environment: dict[str, str], tmp_path: Path) -> None:
     done = subprocess.run(
@@ -55,7 +54,6 @@ def test_example(name: str, environment: dict[str, str], tmp_path: Path) -> None
         assert done.stderr == ""
 
 
-@pytest.mark.slow
 def test_the_billing_service_passes_its_own_tests():
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "billing"]
     done = subprocess.run(command, cwd=EXAMPLES, capture_output=True, text=True, check=False)
@@ -63,7 +61,6 @@ def test_the_billing_service_passes_its_own_tests():
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_billing_service_with_the_commands_of_its_docstring(broker, environment, tmp_path):
     source, log = (EXAMPLES / "billing/__init__.py").read_text(), tmp_path / "log"
     commands = [

@@ -4,7 +4,6 @@ import re
 from pathlib import Path
 from typing import Literal
 
-import pytest
 from pydantic import BaseModel
 from sqlalchemy import select
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
@@ -41,7 +40,6 @@ class Order(Base):
     status: Mapped[str] = mapped_column(default="unpaid")
 
 
-@pytest.mark.slow
 async def test_only_an_unpaid_order_expires_although_its_timer_fires_twice(tmp_path):
     engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/db")
     sessions, bus = async_sessionmaker(engine), holdfast.connect()

@@ -17,8 +17,6 @@ from holdfast.integrations.sqlalchemy import Database
 from holdfast.testing import TestBus
 from tests.docs.guide import blocks, run_block
 
-pytestmark = pytest.mark.slow
-
 
 @dataclass
 class OrderPlaced:
@@ -60,6 +58,7 @@ async def test_a_background_task_publishes():
         assert [each.value for each in test.records("visits")] == [b"home", b"not awaited"]
 
 
+@pytest.mark.slow  # `make test` does not install SQLModel.
 async def test_sqlmodel(engine):
     from sqlmodel import Field, Session, SQLModel
 
@@ -84,6 +83,7 @@ async def test_sqlmodel(engine):
         assert account.cents == 10
 
 
+@pytest.mark.slow  # `make test` does not install Flask.
 async def test_flask_sqlalchemy(engine):
     from flask import Flask
     from flask_sqlalchemy import SQLAlchemy

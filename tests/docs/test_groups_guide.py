@@ -11,8 +11,6 @@ from tests.support.waiting import eventually
 
 from .guide import blocks, run_block
 
-pytestmark = pytest.mark.slow
-
 PAGE = "build/consuming.md"
 
 

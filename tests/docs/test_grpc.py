@@ -93,7 +93,6 @@ def test_the_keepalives_end_an_idle_stream_from_a_frozen_broker(tmp_path):
             broker.kill()
 
 
-@pytest.mark.slow
 def test_the_common_mistakes_are_refused_and_their_cures_work():
     with embedded_broker_sync() as address, channel_to([address]) as channel:
         bus = bus_pb2_grpc.EventBusStub(channel)

@@ -19,8 +19,6 @@ from tests.support.waiting import eventually_sync
 BRIDGE = str(Path(__file__).resolve().parents[2] / "examples" / "kafka_bridge.py")
 COUNT = 3000
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def cluster(tmp_path):

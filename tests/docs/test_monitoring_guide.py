@@ -31,7 +31,6 @@ def test_each_alert_and_metric_exists():
 
 
 @needs_promtool
-@pytest.mark.slow
 def test_prometheus_accepts_the_configuration(tmp_path):
     shutil.copy(RULES, tmp_path)
     (file := tmp_path / "prometheus.yml").write_text(*blocks(PAGE, "Metrics", "yaml"))

@@ -30,7 +30,6 @@ def database():
         yield running.url
 
 
-@pytest.mark.slow
 def test_the_example_passes_its_own_tests(database):
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "parcels"]
     variables = os.environ | {"TEST_DATABASE_URL": database}
@@ -39,7 +38,6 @@ def test_the_example_passes_its_own_tests(database):
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_the_example_runs_with_the_commands_of_its_readme(database, environment, tmp_path):
     migrate, apply, api, worker = COMMANDS

@@ -18,8 +18,6 @@ from holdfast.testing import TestBus, embedded_broker_sync
 
 from .guide import blocks, run_block
 
-pytestmark = pytest.mark.slow
-
 PAGE = "build/publishing.md"
 ORDERS = [{"customer": name} for name in ("ada", "bob", "ada")]
 

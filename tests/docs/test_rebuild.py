@@ -4,8 +4,6 @@ import asyncio
 import shlex
 from datetime import UTC, datetime
 
-import pytest
-
 import holdfast
 from holdfast.cli.run import run
 from tests.docs.guide import blocks, run_block
@@ -38,7 +36,6 @@ async def test_repeated_passes_and_then_a_group_give_each_event_once_and_in_orde
     assert [each.record.key for each in await client.receive("new", 100, wait=0)] == [b"e"]
 
 
-@pytest.mark.slow
 async def test_a_named_replay_repeats_the_events_of_one_day(endpoint, capsys):
     stored = []
 

@@ -44,7 +44,6 @@ def named_pages(commit):
     return {line.removeprefix("docs/").partition("#")[::2] for line in found.splitlines()}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("commit", [commit for commit, level in released.LEVEL_OF.items() if level > 2])
 def test_each_named_page_leads_to_its_subject(commit):
     """Releases before 0.3 name no page."""

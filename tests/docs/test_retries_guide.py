@@ -29,7 +29,6 @@ async def test_a_poison_message_is_tried_five_times_and_blocks_only_its_key(clie
     assert [letter.attempts for letter in test.dead_letters("orders.dead")] == [5]
 
 
-@pytest.mark.slow
 async def test_the_policy_for_a_day_ends_after_about_24_hours(client, test):
     policy = eval(blocks(PAGE, "Set the backoff")[0], {"Retry": Retry})
 
@@ -141,7 +140,6 @@ def test_the_commands_list_redrive_and_discard(commands):
     assert list(bus.dead_letters("orders.dead")) == []
 
 
-@pytest.mark.slow
 async def test_a_handler_of_dead_letters_gets_their_errors():
     (code,) = blocks("build/retries.md", "React to a final failure")
     async with TestBus() as test:

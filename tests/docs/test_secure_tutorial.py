@@ -41,7 +41,6 @@ def database():
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_worker_bills_and_rejects_with_only_the_grants_of_allow_worker(
     cluster, database, environment, tmp_path
 ):

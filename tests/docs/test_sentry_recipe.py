@@ -54,7 +54,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.slow  # `make test` does not install Sentry's SDK.
 def test_each_event_and_each_line_names_the_user_and_the_request_of_its_own_job():
     program = "\n".join([TRANSPORT, *blocks("build/tracing.md", "Sentry and structlog"), WORKER])
     environment = {name: value for name, value in os.environ.items() if not name.startswith("SENTRY_")}

@@ -91,7 +91,6 @@ def first_of(broker: str, topic: str, count: int = 1) -> list[bytes]:
         return [next(records).value for _ in range(count)]
 
 
-@pytest.mark.slow
 def test_fastapi(broker: str, environment: dict[str, str], tmp_path: Path) -> None:
     pytest.importorskip("fastapi", reason="make installs it")
     with running(["uvicorn", "--port", "0", "fastapi_app:app"], environment, tmp_path) as server:
@@ -108,7 +107,6 @@ def test_fastapi(broker: str, environment: dict[str, str], tmp_path: Path) -> No
         assert "Traceback" not in said
 
 
-@pytest.mark.slow
 def test_tests_of_a_web_service(environment: dict[str, str]) -> None:
     pytest.importorskip("fastapi", reason="make installs it")
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_fastapi_app.py"]
@@ -120,7 +118,6 @@ def test_tests_of_a_web_service(environment: dict[str, str]) -> None:
     assert "3 passed" in done.stdout
 
 
-@pytest.mark.slow
 def test_gunicorn(broker: str, environment: dict[str, str], tmp_path: Path) -> None:
     pytest.importorskip("gunicorn", reason="make installs it")
     command = ["gunicorn", "--preload", "--workers", "2", "--bind", "127.0.0.1:0", "gunicorn_app:app"]
@@ -138,7 +135,6 @@ def test_gunicorn(broker: str, environment: dict[str, str], tmp_path: Path) -> N
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_celery(broker: str, environment: dict[str, str], tmp_path: Path) -> None:
     pytest.importorskip("celery", reason="make installs it")
     environment = environment | {"CELERY_BROKER_URL": f"sqla+sqlite:///{tmp_path}/celery.db"}

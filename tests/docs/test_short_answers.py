@@ -15,8 +15,6 @@ from tests.support.advice import printed_commands, recipe
 
 from .guide import blocks, run_block
 
-pytestmark = pytest.mark.slow
-
 
 async def test_one_attempt_turns_retries_off(test):
     async def charge(cents):

@@ -55,7 +55,6 @@ WITH_SNIPPETS = [
 ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("document", WITH_SNIPPETS, ids=lambda d: str(d.relative_to(ROOT)))
 def test_snippets_run(
     request: pytest.FixtureRequest, document: Path, tmp_path: Path, broker: str, environment: dict[str, str]

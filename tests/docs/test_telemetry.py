@@ -284,7 +284,6 @@ def test_panels_after_the_leader_was_killed(
 
 
 @pytest.mark.release(but=["none", "no majority"])
-@pytest.mark.slow
 @needs_promtool
 @pytest.mark.parametrize("trouble", TROUBLE)
 def test_alerts_fire_when_they_should(trouble: str, tmp_path: Path) -> None:
@@ -302,7 +301,6 @@ def test_alerts_fire_when_they_should(trouble: str, tmp_path: Path) -> None:
     _promtool("test", tmp_path, {"rule_files": [str(RULES)], "evaluation_interval": every, "tests": [test]})
 
 
-@pytest.mark.slow
 @needs_promtool
 def test_dead_letters_that_wait_for_a_day_raise_an_alert_across_a_change_of_leader(tmp_path: Path) -> None:
     series = {"series": 'holdfast_dead_letters_waiting{topic="t.dead"}', "values": "3x700 stale _x2 3x800"}

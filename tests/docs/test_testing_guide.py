@@ -13,8 +13,6 @@ from holdfast.testing import TestBus
 
 from .guide import blocks, run_block
 
-pytestmark = pytest.mark.slow
-
 PAGE = "build/testing.md"
 (APP,) = blocks(PAGE, "Testing handlers")
 

@@ -15,8 +15,6 @@ from holdfast.testing import TestBus
 from tests.docs.guide import blocks, run_block
 from tests.support.waiting import eventually_sync
 
-pytestmark = pytest.mark.slow
-
 below = partial(blocks, "build/two-services.md")
 APPLY_SHOP, APPLY_BILLING, RUN, CHECK, CHECK_TYPE = "".join(below("Deploy", "sh")).splitlines()
 MODULES = {"shop": "shop_events", "billing": "billing_worker"}

@@ -75,7 +75,6 @@ class Site:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(postgres.find() is None, reason=postgres.MISSING)
 def test_each_upload_takes_effect_once_although_web_worker_and_leader_are_killed(tmp_path):

@@ -148,7 +148,6 @@ def database(name, monkeypatch):
 
 
 @pytest.mark.release(but=["start/quickstart.md", "start/first-service.md"])
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.usefixtures("database")
 @pytest.mark.parametrize("name", PAGES)

@@ -15,8 +15,6 @@ from tests.support.waiting import eventually
 
 from .guide import blocks, run_block
 
-pytestmark = pytest.mark.slow
-
 PAGE = "build/workers.md"
 
 

@@ -2,12 +2,9 @@
 
 from itertools import pairwise
 
-import pytest
-
 from holdfast.cluster.erasure import search
 
 
-@pytest.mark.slow
 async def test_a_search_that_finds_nothing_stores_its_position_every_few_seconds(client, test, monkeypatch):
     await client.create_topic("t", partitions=1)
     for key in ["other"] * 40 + ["ada"]:

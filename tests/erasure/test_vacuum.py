@@ -167,7 +167,6 @@ run(["vacuum", "--data-dir", sys.argv[1]])
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("at", ["journal.set_vacuumed", "os.replace", "data_directory._remove_environment"])
 def test_a_vacuum_that_is_killed_loses_nothing_and_can_be_repeated(stopped, at):
     folder, wanted = stopped

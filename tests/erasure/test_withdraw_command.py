@@ -22,8 +22,6 @@ from holdfast.errors import (
     UnavailableError,
 )
 
-pytestmark = pytest.mark.slow
-
 ALL = {"start": "earliest", "end": "latest"}
 LINE = "withdraw a --from earliest --to latest --where json.bad --save saved"
 EVERYTHING, GOOD, BAD = list(range(10)), [0, 2, 4, 6, 8], [1, 3, 5, 7, 9]

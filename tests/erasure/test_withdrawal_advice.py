@@ -8,8 +8,6 @@ from holdfast import GroupDefinition, Nack
 from holdfast.rpc.features.erasure import service
 from tests.support.advice import printed_commands
 
-pytestmark = pytest.mark.slow
-
 WINDOW = "--from earliest --to latest --where 'has(json.bad)'"
 
 

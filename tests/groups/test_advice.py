@@ -12,8 +12,6 @@ from holdfast.text.advice import pause_advice
 from holdfast.text.printed_commands import find_commands
 from tests.support.advice import printed_commands
 
-pytestmark = pytest.mark.slow
-
 TOPICS = "eu", "us"
 
 

@@ -18,8 +18,6 @@ from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.consume import receive_call
 from tests.support.sim_callers import ReceiveStage
 
-pytestmark = pytest.mark.slow
-
 
 class Scene(ReceiveStage):
     """Counts log entries, and lets the log refuse one kind of operation."""

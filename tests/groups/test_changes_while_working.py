@@ -24,14 +24,12 @@ def _plan(seed: int) -> Plan:
 
 
 @pytest.mark.release(but=["1", "2", "3", "4"])
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_group_keeps_its_guarantees_while_an_operator_changes_it(seed: int) -> None:
     assert run(_plan(seed)).violations == ()
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_seeds_cover_every_operator_action() -> None:
     """The guarantees would also hold in a run in which the operator does nothing."""
     done: Counter[str] = Counter()
@@ -51,12 +49,10 @@ def test_the_seeds_cover_every_operator_action() -> None:
     assert sum(times > 1 for times in together.values()) > 50
 
 
-@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     assert run(_plan(3)).trace == run(_plan(3)).trace
 
 
-@pytest.mark.slow
 def test_the_checker_finds_a_node_that_reports_a_wrong_lag(monkeypatch: pytest.MonkeyPatch) -> None:
     stock = LagReader._flow
     calls = 0
@@ -71,7 +67,6 @@ def test_the_checker_finds_a_node_that_reports_a_wrong_lag(monkeypatch: pytest.M
     assert "lag-wrong" in {violation.promise for violation in run(_plan(4)).violations}
 
 
-@pytest.mark.slow
 def test_the_checker_finds_a_copy_that_is_skipped_without_its_original():
     """The bug is planted here, because few drawn seeds seek to between an original and its copy."""
 

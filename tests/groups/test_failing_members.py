@@ -22,14 +22,12 @@ from holdfast.storage.port import Writer
 SEEDS = (1, 2, 7, 32, 41, 57, 246, 263, 291)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_members_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(replace(make_plan(seed, changes=False), guests=("workers",))).violations == ()
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_seeds_cover_every_outcome_and_member_deaths() -> None:
     """The guarantees would also hold in a run without failures."""
     told: Counter[str] = Counter()
@@ -70,13 +68,11 @@ def test_a_group_is_judged_although_its_members_die_at_their_start(guest, monkey
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     plan = replace(make_plan(7, changes=False), guests=("workers",))
     assert run(plan).trace == run(plan).trace
 
 
-@pytest.mark.slow
 def test_the_checker_finds_a_leader_that_ignores_claims(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without claims, a new leader gives a second member the records that the first still handles."""
 
@@ -92,7 +88,6 @@ def test_the_checker_finds_a_leader_that_ignores_claims(monkeypatch: pytest.Monk
     assert found & {"key-overlap", "partition-order"}
 
 
-@pytest.mark.slow
 def test_the_checker_finds_attempts_that_are_not_stored(monkeypatch: pytest.MonkeyPatch) -> None:
     """A record that waits is remembered by every replica, with its attempts."""
     stock = retries.write

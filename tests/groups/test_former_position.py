@@ -9,8 +9,6 @@ import pytest
 from holdfast import Client, GroupDefinition, Retry
 from holdfast.errors import FailedPreconditionError, UnavailableError
 
-pytestmark = pytest.mark.slow
-
 DEFINITION = GroupDefinition(
     topics="a",
     patterns="b*",

@@ -98,7 +98,6 @@ def test_a_thawed_member_begins_nothing_that_another_has_handled(scene, style):
     assert begun == [0, 1]
 
 
-@pytest.mark.slow
 def test_a_thawed_member_whose_stream_has_lasted_begins_nothing_that_another_has_handled(scene):
     """Without order, no new assignment tells the member that the leader has taken its records back."""
     loop, begun = scene.member("iterate", "a", ordering="none")

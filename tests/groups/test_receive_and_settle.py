@@ -29,13 +29,11 @@ SEEDS = (4, 7, 16, 25, 43, 100, 105)
 LATER_SEEDS = (26, 43, 66, 72)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_receive_callers_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(replace(make_plan(seed), guests=("callers",), edition=FIRST_EDITION)).violations == ()
 
 
-@pytest.mark.slow
 @pytest.mark.release(but=["26"])
 @pytest.mark.parametrize("seed", LATER_SEEDS)
 def test_callers_in_every_ordering_keep_their_guarantees_under_faults(seed: int) -> None:
@@ -43,7 +41,6 @@ def test_callers_in_every_ordering_keep_their_guarantees_under_faults(seed: int)
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_seeds_cover_repeated_calls_every_outcome_and_refusals() -> None:
     """The guarantees would also hold in a run without these cases."""
     events: list[Any] = []

@@ -8,8 +8,6 @@ from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.v1 import bus_pb2
 from tests.support.sim_callers import ReceiveStage
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def scene():

@@ -9,8 +9,6 @@ from holdfast import Nack
 from holdfast.rpc.services.consume.receiver import Receiver
 from tests.support.sim_callers import ReceiveStage
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def scene():

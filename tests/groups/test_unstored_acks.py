@@ -15,8 +15,6 @@ from holdfast.client.consuming.member_core import MemberCore
 from holdfast.storage import groups, topics
 from tests.support.sim_callers import TopicStage
 
-pytestmark = pytest.mark.slow
-
 
 class Scene(TopicStage):
     """Runs workers on a backlog, and notes the offset of each call in ``calls``."""

@@ -17,7 +17,6 @@ from holdfast.errors import HoldfastError
 from holdfast.rpc.services import consume
 from tests.support.sim_callers import ReceiveStage
 
-pytestmark = pytest.mark.slow
 AT_ONCE = 0.2
 
 

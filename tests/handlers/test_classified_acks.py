@@ -9,7 +9,6 @@ from holdfast import Outcome, Record, Retry, Transaction
 from holdfast.errors import InvalidArgumentError
 from holdfast.testing import TestBus
 
-pytestmark = pytest.mark.slow
 ONCE = {"group": "g", "semantics": "exactly_once", "classify": lambda _: Outcome.ACK}
 
 

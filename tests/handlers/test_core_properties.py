@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
@@ -216,4 +215,4 @@ class Machine(RuleBasedStateMachine):
         assert len(self.settled) + len(self.lost) == self.offset
 
 
-TestMachine = pytest.mark.slow(Machine.TestCase)
+TestMachine = Machine.TestCase

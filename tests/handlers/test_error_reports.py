@@ -12,8 +12,6 @@ import holdfast
 from holdfast.testing import TestBus
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.slow
-
 REQUEST, USER = ContextVar("request", default=None), ContextVar("user", default=None)
 ONE_ATTEMPT = {"retry": holdfast.Retry(attempts=1), "dead_letter": "dead"}
 

@@ -513,7 +513,6 @@ async def test_settle_raises_on_an_endless_retry_loop(monkeypatch: pytest.Monkey
 @pytest.mark.release(
     but=["partition-0", "partition-1", "partition-2", "key-0", "key-1", "key-2", "none-0", "none-1", "none-2"]
 )
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
 async def test_whatever_happens_every_record_is_handled_or_a_dead_letter(

@@ -557,7 +557,6 @@ async def test_an_on_assigned_thread_that_fails_during_shutdown_is_not_retried(
     assert "called again" not in caplog.text
 
 
-@pytest.mark.slow
 async def test_a_hooks_exception_during_cancellation_leaves_no_unretrieved_task_error() -> None:
     """Its task must not be found by the garbage collector, with an exception that nobody has looked at."""
     loop = asyncio.get_running_loop()

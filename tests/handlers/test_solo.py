@@ -219,7 +219,6 @@ async def test_a_paused_handler_loses_no_attempt_by_max_lease(test, client, monk
     assert calls == [(offset, 1) for offset in range(8)]
 
 
-@pytest.mark.slow
 async def test_a_handler_that_is_paused_again_and_again_loses_no_attempt(test, monkeypatch):
     process, calls = Process(), []
     monkeypatch.setattr("holdfast.client.client.Process", lambda: process)

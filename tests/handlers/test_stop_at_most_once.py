@@ -12,8 +12,6 @@ from holdfast.rpc.services.consume.member_session import MemberSession
 from tests.support.sim_callers import OPTIONS
 from tests.support.sim_stage import Stage
 
-pytestmark = pytest.mark.slow
-
 
 def run(stage, story):
     process = stage.program()

@@ -17,8 +17,6 @@ from holdfast.settings.group_rules import with_changes
 from holdfast.settings.groups import GROUP_SETTINGS
 from tests.support.sim_stage import OPTIONS, Stage, play
 
-pytestmark = pytest.mark.slow
-
 BAD = {"retry": Retry(attempts=2), "dead_letter": "b"}
 
 

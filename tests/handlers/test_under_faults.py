@@ -26,7 +26,6 @@ def _plan(seed: int) -> Plan:
     return replace(make_plan(seed, changes=False), guests=("crew",))
 
 
-@pytest.mark.slow
 def test_handlers_keep_their_guarantees_in_runs_that_cover_every_event() -> None:
     seen: Counter[str] = Counter()
     for seed in SEEDS:
@@ -55,7 +54,6 @@ def test_handlers_keep_their_guarantees_in_runs_that_cover_every_event() -> None
     assert {"ack", "nack", "park", "release"} <= set(seen)
 
 
-@pytest.mark.slow
 def test_quick_handlers_get_runs_and_a_changing_prefetch(monkeypatch: pytest.MonkeyPatch) -> None:
     seen: Counter[str] = Counter()
     extend, resize = KeyedFlow.extend_run, Membership.set_max_in_flight
@@ -78,7 +76,6 @@ def test_quick_handlers_get_runs_and_a_changing_prefetch(monkeypatch: pytest.Mon
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [13, 24])
 def test_the_same_seed_gives_the_same_trace(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     first = run(_plan(seed)).trace

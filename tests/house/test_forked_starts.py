@@ -13,10 +13,7 @@ from holdfast.chaos.processes import LocalCluster
 from tests.support.forked_starts import may_differ
 from tests.support.waiting import eventually_sync
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(sys.platform != "linux", reason="other systems have only true starts"),
-]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="other systems have only true starts")
 both_ways = pytest.mark.parametrize("forked", [True, pytest.param(False, marks=pytest.mark.true_starts)])
 COMMAND = [sys.executable, "-m", "holdfast.cli"]
 

@@ -36,7 +36,6 @@ def test_eventually_sync_does_the_same():
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_stalls_reach_the_workers_of_xdist(tmp_path):
     (tmp_path / "test_busy.py").write_text(BUSY_TEST)
     options = [

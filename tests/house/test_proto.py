@@ -69,7 +69,6 @@ def test_the_shipped_files_decode_every_detail_of_an_error(tmp_path) -> None:
     assert request.field_violations[0].field == "topic"
 
 
-@pytest.mark.slow
 def test_a_newer_compiler_finds_a_changed_descriptor_but_writes_nothing(tmp_path, monkeypatch) -> None:
     kept = shutil.copytree(ROOT / proto.PACKAGE, tmp_path / proto.PACKAGE) / "records_pb2.py"
     monkeypatch.setattr(proto, "ROOT", tmp_path)
@@ -105,13 +104,11 @@ def buf():
     return run
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_buf_has_nothing_to_say(buf) -> None:
     assert buf("lint") == (0, "")
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_buf_finds_nothing_that_breaks_the_last_release(buf, tmp_path) -> None:
     release = released.source(released.LAST_RELEASE)

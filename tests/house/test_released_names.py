@@ -107,7 +107,6 @@ def test_the_comparison_finds_each_kind_of_break(now, refused):
 
 
 @pytest.mark.release(but=[released.LAST_RELEASE])
-@pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
 def test_exported_names_keep_their_released_members_and_parameters(release):
     then, now = public_api(release), public_api()
@@ -119,7 +118,6 @@ def test_exported_names_keep_their_released_members_and_parameters(release):
     assert not breaks, "\n".join(sorted(breaks))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES[2:])
 def test_the_imports_of_released_pages_and_examples_work(release):
     released.source(release)  # This skips the test in a checkout without the history.

@@ -9,8 +9,6 @@ from holdfast.chaos import released
 from holdfast.cli.framework.addressing import resolve
 from holdfast.cli.run import command_tree
 
-pytestmark = pytest.mark.slow
-
 ROOT = Path(__file__).resolve().parents[2]
 #: The generated reference began with release 0.4.
 RELEASES = [commit for commit, level in released.LEVEL_OF.items() if level >= 4]

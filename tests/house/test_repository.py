@@ -121,7 +121,6 @@ def test_each_target_installs_only_what_it_needs():
     assert planned("test-slow-real") == ["dev", "slow-tests"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("target", ["sim", "release-check"])
 def test_a_search_draws_a_new_seed_unless_one_is_named(target):
     def seed(*variables):

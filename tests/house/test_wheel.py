@@ -76,7 +76,6 @@ def test_wheel_owns_one_name_and_holds_everything(wheel: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_installed_wheel_works(wheel: Path, tmp_path: Path) -> None:
     venv = tmp_path / "venv"
     python = _install(venv, "--no-deps", "--no-index", wheel)

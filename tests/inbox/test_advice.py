@@ -11,8 +11,6 @@ from holdfast import Record
 from holdfast.inbox import SqliteInbox
 from tests.support.advice import printed_commands
 
-pytestmark = pytest.mark.slow
-
 OLD = 40
 
 

@@ -101,7 +101,6 @@ def test_something_that_is_no_connection(inbox: Any) -> None:
             call()
 
 
-@pytest.mark.slow
 def test_the_drivers_are_only_imported_on_use() -> None:
     code = (
         "import sys\n"

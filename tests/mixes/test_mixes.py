@@ -10,8 +10,6 @@ from .drawing import Mix
 from .rounds import Rounds
 from .run import run
 
-pytestmark = pytest.mark.slow
-
 #: These mixes have broken a promise, or show a planted bug.
 FOUND = {
     "retries take the rate": "1 ordering=key concurrency=4 rate_limit=15/m retry=endless fails",

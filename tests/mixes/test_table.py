@@ -4,8 +4,6 @@ import inspect
 from dataclasses import fields
 from pathlib import Path
 
-import pytest
-
 from holdfast import Client, GroupDefinition, subscriber
 
 from .actions import Operator
@@ -72,7 +70,6 @@ def test_each_choice_can_be_drawn():
     assert [choice for choice in CHOICES if not completed(frozenset([choice]))] == []
 
 
-@pytest.mark.slow
 def test_a_mix_has_what_its_choices_need_and_can_be_repeated_from_its_text():
     for seed in range(20):
         mix = draw(seed, allowed_pairs())

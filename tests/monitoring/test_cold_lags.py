@@ -11,7 +11,6 @@ from holdfast.storage import partitions
 PARTITIONS = 100
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "arguments"), [("summary", ()), ("diagnose_group", ("g",)), ("stuck_records", ("g",))]
 )

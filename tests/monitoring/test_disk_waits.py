@@ -64,7 +64,6 @@ async def test_slow_commits_name_their_cause(client, test, period, flush_s, caus
     assert found["slow_commits"].advice.startswith(f"The brokers report that {cause}. ")
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("has brokers of its own")
 async def test_a_broker_shows_its_waits_in_metrics_and_to_the_doctor(tmp_path, monkeypatch):
     async with Scene(tmp_path, monkeypatch, scraped=True) as scene:

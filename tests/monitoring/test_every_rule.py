@@ -232,7 +232,6 @@ def test_no_summary_prints_the_zero_of_a_held_alert():
 
 @pytest.mark.release
 @needs_promtool
-@pytest.mark.slow
 @pytest.mark.parametrize(("scrape_s", "is_killed"), [(60, True), (60, False), (15, True)])
 def test_an_alert_reaches_its_namespace_and_lasts_until_its_cure(scrape_s, is_killed, rules, tmp_path):
     situations = INCIDENTS | HEALTHY
@@ -263,7 +262,6 @@ def test_an_alert_reaches_its_namespace_and_lasts_until_its_cure(scrape_s, is_ki
 
 
 @needs_promtool
-@pytest.mark.slow
 @pytest.mark.parametrize("left", [{"up": 1, "has_leader": 0}, {"up": 0}, {}], ids=str)
 def test_an_outage_reaches_its_namespace_and_holds_open_alerts(left, tmp_path):
     well = {"up": 1, "has_leader": 1, "leader": 1, "raft_term": 1, "storage_writable": 0}
@@ -275,7 +273,6 @@ def test_an_outage_reaches_its_namespace_and_holds_open_alerts(left, tmp_path):
 
 
 @needs_promtool
-@pytest.mark.slow
 def test_brokers_that_were_never_scraped_raise_an_alert(tmp_path):
     found = firing_labels([{'up{job="other"}': 1}] * 3, tmp_path, [RULES], scrape_s=60, evaluation_s=60)
     assert [labels["alertname"] for labels in found[120]] == ["HoldfastNoLeader"]

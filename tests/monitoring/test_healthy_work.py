@@ -9,7 +9,6 @@ from holdfast import Breaker, Context, GroupDefinition, ParkRecord, Retry, Retry
 from holdfast.operations.checkup import check_up
 from holdfast.testing import TestBus
 
-pytestmark = pytest.mark.slow
 orderings = pytest.mark.parametrize("ordering", ["partition", "key", "none"])
 #: Rare heartbeats keep an hour of virtual time cheap.
 QUIET = {"group": "g", "ack_timeout": 120}

@@ -231,7 +231,6 @@ def test_a_damaged_index_raises() -> None:
         lags(replica)
 
 
-@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.data())
 def test_lag_agrees_with_a_set_model_and_with_another_replica(data: st.DataObject) -> None:

@@ -52,7 +52,6 @@ async def risks(test, bus, seconds=10):
     return [it.title for it in (await check_up(bus, limit=9)).findings if it.kind == "retention_risk"]
 
 
-@pytest.mark.slow
 async def test_an_endless_postponement_is_on_time_only_until_half_of_the_retention(world):
     test, bus = world
 
@@ -69,7 +68,6 @@ async def test_an_endless_postponement_is_on_time_only_until_half_of_the_retenti
     assert "warning: a record has used 60% of the retention of t, and the group is not catching up" in lines
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("batches", "large"), [(8, 2), (80, 20)])
 @pytest.mark.parametrize("needs_large", [False, True])
 async def test_size_counts_bytes_and_not_records(world, batches, large, needs_large):
@@ -90,7 +88,6 @@ async def test_size_counts_bytes_and_not_records(world, batches, large, needs_la
     assert await risks(test, bus, 60) == expected * needs_large
 
 
-@pytest.mark.slow
 async def test_a_named_replay_is_at_risk_only_within_its_window(world):
     test, bus = world
     await bus.create_group("g", GroupDefinition(topics=["t"]))
@@ -103,7 +100,6 @@ async def test_a_named_replay_is_at_risk_only_within_its_window(world):
     assert await risks(test, bus) == []
 
 
-@pytest.mark.slow
 async def test_a_route_is_at_risk_while_it_waits(world):
     test, bus = world
     await bus.create_topic("copy")
@@ -120,7 +116,6 @@ async def test_a_route_is_at_risk_while_it_waits(world):
         assert await risks(test, bus) == ["Route r may lose records of t: one has used 60% of the retention"]
 
 
-@pytest.mark.slow
 async def test_progress_within_an_archived_chunk_counts_and_needs_no_fetch(world):
     test, bus = world
     await bus.set_archive("/archive")

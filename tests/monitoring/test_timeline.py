@@ -40,7 +40,6 @@ async def test_the_latest_records_are_kept(bus, monkeypatch):
     assert [each.topic for each in found.entries] == ["progress", "done"]
 
 
-@pytest.mark.slow
 async def test_topics_that_hang_or_fail_are_named(bus, monkeypatch):
     replay = bus.replay_batches
 
@@ -60,7 +59,6 @@ async def test_topics_that_hang_or_fail_are_named(bus, monkeypatch):
     assert "progress (no progress for 1 s)" in found.coverage
 
 
-@pytest.mark.slow
 def test_where_does_not_deny_a_record_after_an_unfinished_search(advice, monkeypatch):
     advice.topics("orders", "refunds")
     advice.publish("orders", 1)
@@ -102,7 +100,6 @@ async def test_a_slow_search_goes_on_while_it_advances_and_shows_how_far_it_is(b
     assert b"Searched 35 of 35 records." in events[-2]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("topic", ["orders", ""])
 def test_where_shows_its_progress(advice, monkeypatch, topic):
     advice.topics("orders")
@@ -131,7 +128,6 @@ async def test_the_delayed_records_of_a_key_are_listed_by_due_time_within_the_bo
     assert "holdfast delayed list done --key job-7" in found.caveat
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("failing", ["replay_batches", "delayed"])
 def test_a_delayed_record_does_not_make_an_unfinished_search_a_success(advice, monkeypatch, failing):
     advice.topics("orders", "refunds")

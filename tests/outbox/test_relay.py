@@ -152,7 +152,6 @@ async def test_a_row_that_is_acknowledged_while_others_are_deleted_is_published_
     assert [each.args[0] for each in bus.publish.call_args_list] == ["fast", "slow"]
 
 
-@pytest.mark.slow
 async def test_the_relay_takes_an_asynchronous_engine(tmp_path):
     from sqlalchemy.ext.asyncio import create_async_engine
 
@@ -170,7 +169,6 @@ async def test_the_relay_takes_an_asynchronous_engine(tmp_path):
     await engine.dispose()
 
 
-@pytest.mark.slow
 async def test_a_worker_without_brokers_does_not_wait_for_the_rows_of_its_relay(
     tmp_path, monkeypatch, caplog
 ):
@@ -192,7 +190,6 @@ async def test_a_worker_without_brokers_does_not_wait_for_the_rows_of_its_relay(
         assert len(outbox.take(database, 10, ())) == 1
 
 
-@pytest.mark.slow
 async def test_a_cancelled_relay_leaves_the_programs_own_records_of_its_topic(tmp_path, monkeypatch):
     bus, outbox, is_reachable, attempt = connect(), SqliteOutbox(), asyncio.Event(), Connection.attempt
 

@@ -17,8 +17,6 @@ from holdfast import Record, connect
 from holdfast.outbox import Relay, SqlAlchemyOutbox, SqliteOutbox
 from holdfast.testing import TestBus
 
-pytestmark = pytest.mark.slow
-
 OWN = b"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
-
 from holdfast.rpc.overload.egress import Egress, EgressStream
 from tests.support.waiting import eventually
 
@@ -79,7 +77,6 @@ async def test_messages_shrink_as_the_room_does() -> None:
     assert part.allowance(4 * MIB) == 2 * MIB
 
 
-@pytest.mark.slow
 async def test_a_stalled_stream_is_ended_when_others_wait() -> None:
     egress = Egress(2 * MIB, 2 * MIB, 0.0)
     stalled = [Stream(egress, "a", MIB) for _ in range(2)]

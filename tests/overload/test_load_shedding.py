@@ -147,7 +147,6 @@ def slowest(took: list[float], part: float = 0.99) -> float:
     return sorted(took)[int(len(took) * part)]
 
 
-@pytest.mark.slow
 def test_ten_times_the_load_that_fits_costs_neither_throughput_nor_time() -> None:
     fits = Load()
     fits.add(7, NORMAL, every=0.002)  # about half of what the log can store
@@ -164,7 +163,6 @@ def test_ten_times_the_load_that_fits_costs_neither_throughput_nor_time() -> Non
     assert max(over.refused[NORMAL]) <= 5_000
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("others", [NORMAL, BULK])
 def test_critical_records_pass_a_flood_of_others(others: Priority) -> None:
     load = Load()
@@ -252,7 +250,6 @@ def test_a_load_that_fits_has_its_room_again_soon_after_a_flood() -> None:
     assert not load.refused[NORMAL]
 
 
-@pytest.mark.slow
 def test_the_room_stays_small_while_refused_clients_are_away() -> None:
     """Nobody waits for it then, but they come back together."""
     load = Load()
@@ -265,7 +262,6 @@ def test_the_room_stays_small_while_refused_clients_are_away() -> None:
     assert max(rooms) < 0.5
 
 
-@pytest.mark.slow
 def test_bulk_is_refused_before_normal_records() -> None:
     load = Load()
     load.add(300, BULK)
@@ -275,7 +271,6 @@ def test_bulk_is_refused_before_normal_records() -> None:
     assert len(load.refused[BULK]) > 10 * len(load.refused[NORMAL])
 
 
-@pytest.mark.slow
 def test_when_all_are_critical_they_are_refused_like_any_others() -> None:
     load = Load()
     load.add(600, CRITICAL)
@@ -355,7 +350,6 @@ def test_a_few_fast_producers_use_all_that_the_log_can_store(producers: int) -> 
     assert producers > 1 or not refused
 
 
-@pytest.mark.slow
 def test_a_broker_without_load_has_all_its_room_again() -> None:
     load = Load()
     load.add(600, NORMAL, seconds=5)

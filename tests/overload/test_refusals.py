@@ -2,8 +2,6 @@
 
 from dataclasses import replace
 
-import pytest
-
 from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.plan import Plan
 from holdfast.chaos.sim.run import run
@@ -13,7 +11,6 @@ CRASH = Fault(0.8, "crash", "leader", "n1", 0.3, 0.5)
 PLAN = Plan(seed=3, nodes=3, settings=1, storm=3.0, faults=(CRASH,), guests=("floods", "refusals"))
 
 
-@pytest.mark.slow
 def test_reservations_are_granted_and_refused_only_with_the_guest(monkeypatch):
     granted, reserve = [], Reservations._reserve
 

@@ -131,5 +131,5 @@ class DedupAgainstDicts(RuleBasedStateMachine):
             assert list(row.recent) == known.batches[-producers.MAX_RECENT :]
 
 
-TestDedupAgainstDicts = pytest.mark.slow(DedupAgainstDicts.TestCase)
+TestDedupAgainstDicts = DedupAgainstDicts.TestCase
 TestDedupAgainstDicts.settings = settings(max_examples=60, stateful_step_count=50, deadline=None)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -178,7 +177,7 @@ class EntriesAgainstADictionary(RuleBasedStateMachine):
         assert second.dump() == self.replica.dump()
 
 
-TestEntriesAgainstADictionary = pytest.mark.slow(EntriesAgainstADictionary.TestCase)
+TestEntriesAgainstADictionary = EntriesAgainstADictionary.TestCase
 TestEntriesAgainstADictionary.settings = settings(max_examples=80, stateful_step_count=40, deadline=None)
 
 

@@ -52,7 +52,6 @@ async def fill(bus, topic, group):
     await bus.change_topic(topic, backlog=[BacklogLimit(group, max_records=2)])
 
 
-@pytest.mark.slow
 async def test_a_backlog_limit_holds_publishes_until_the_group_has_caught_up(test, bus):
     await fill(bus, "out", "drain")
     async with join(bus, "drain", "out") as drain:

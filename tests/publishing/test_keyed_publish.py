@@ -449,7 +449,6 @@ class Direct:
 PART = st.text("abcdefgh-", min_size=1, max_size=6)
 
 
-@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(
     requests=st.lists(

@@ -90,7 +90,6 @@ def test_a_restart_at_the_same_address_never_waits(cluster):
     assert cluster.network.passes(original, at)
 
 
-@pytest.mark.slow
 def test_a_process_that_dials_again_does_not_wait_for_itself(cluster):
     at, original = followers(cluster)
     boot_id = cluster.nodes[original].transport.boot_id
@@ -98,7 +97,6 @@ def test_a_process_that_dials_again_does_not_wait_for_itself(cluster):
 
 
 @pytest.mark.parametrize("outage", ["the link breaks", "the other end restarts"])
-@pytest.mark.slow
 def test_a_copy_does_not_get_ahead_of_an_original_that_is_about_to_reconnect(cluster, outage):
     at, original = followers(cluster)
     hello = later_hello(cluster, original, "copy:7451")
@@ -112,7 +110,6 @@ def test_a_copy_does_not_get_ahead_of_an_original_that_is_about_to_reconnect(clu
 
 
 @pytest.mark.parametrize(("backlog", "address"), [(1, ""), (0, "copy:7451")], ids=["full", "just broken"])
-@pytest.mark.slow
 def test_a_copy_does_not_get_the_place_of_an_original_whose_link_takes_no_frame(
     cluster, monkeypatch, backlog, address
 ):
@@ -122,7 +119,6 @@ def test_a_copy_does_not_get_the_place_of_an_original_whose_link_takes_no_frame(
     assert knock(cluster, at, later_hello(cluster, original, address)) == IN_USE
 
 
-@pytest.mark.slow
 def test_a_copy_is_no_longer_reported_once_it_has_got_the_place(cluster):
     at, original = followers(cluster)
     hello = later_hello(cluster, original, "")

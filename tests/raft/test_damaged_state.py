@@ -11,8 +11,6 @@ from holdfast.storage import leaderships
 from holdfast.storage.damage import START_OVER
 from holdfast.storage.port import Table
 
-pytestmark = pytest.mark.slow
-
 
 def begin(nodes=3, max_level=LATEST, **settings):
     sim = SimCluster(nodes, seed=4, settings=EngineSettings(max_level=max_level, **settings))

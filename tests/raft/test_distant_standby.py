@@ -113,7 +113,6 @@ def test_a_standby_that_is_lost_does_not_cost_another_one_its_log():
     assert not installed(standby)
 
 
-@pytest.mark.slow
 def test_a_new_leader_has_the_log_for_the_slowest_standby():
     sim = two_sites(standbys=2)
     sim.crash("n4")
@@ -124,7 +123,6 @@ def test_a_new_leader_has_the_log_for_the_slowest_standby():
     assert not installed(standby)
 
 
-@pytest.mark.slow
 def test_one_snapshot_suffices_for_a_standby_although_the_log_outgrows_its_limit_meanwhile():
     sim = two_sites(
         standbys=0, snapshot_chunk_bytes=1000, snapshot_window_bytes=2000, keep_bytes_for_laggards=5000

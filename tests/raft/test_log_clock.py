@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -71,7 +70,6 @@ def test_a_rewind_is_void_once_another_leader_has_stamped() -> None:
     assert stamp(clock, clocks) == clocks.wall_us()
 
 
-@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.floats(0, 5_000), st.integers(-2 * HOUR, 2 * HOUR), st.booleans()),

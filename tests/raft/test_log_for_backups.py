@@ -10,8 +10,6 @@ from holdfast.cluster.raft.settings import EngineSettings
 
 from .snapshots_kit import publish_in_turn
 
-pytestmark = pytest.mark.slow
-
 SETTINGS = EngineSettings(keep_entries=4, keep_entries_for_laggards=8)
 #: No log is longer than this unless it is kept for a backup.
 SHORT = 16

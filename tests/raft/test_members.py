@@ -265,7 +265,6 @@ def _newer(receiver: str, frame) -> bool:
     return receiver == "n5" and any(b"n5" in entry.command for entry in frame.append.entries)
 
 
-@pytest.mark.slow
 def test_members_change_while_an_upgrade_waits() -> None:
     """For a day after the last broker got the new release, or longer."""
     settings = replace(NEWEST, max_level=3, upgrade_wait=60.0)
@@ -317,7 +316,6 @@ def test_a_clock_that_is_behind_for_a_moment_does_not_shorten_the_wait() -> None
     assert cluster.run_until(lambda: level(cluster) == 2, 1.0)
 
 
-@pytest.mark.slow
 def test_a_lost_disk_needs_a_majority_of_the_others_only() -> None:
     cluster = born(5)
     assert cluster.publish(b"kept").ok

@@ -86,7 +86,6 @@ def play(before, after, news, informed, victim, fate):
         "4-3-entry",
     ]
 )
-@pytest.mark.slow
 @pytest.mark.parametrize("news", ["entry", "commit"])
 @pytest.mark.parametrize(
     ("before", "after"), [(1, 2), (2, 3), (3, 4), (4, 5), (2, 1), (3, 2), (4, 3), (5, 4)]

@@ -10,7 +10,6 @@ from holdfast.cluster import events
 MB = 1_000_000
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("size", "count"), [(100_000, 60), (1 * MB, 6), (4 * MB, 2), (12 * MB, 1)])
 def test_large_frames_on_a_slow_link_make_no_election(size: int, count: int) -> None:
     sim = SimCluster(3, seed=1)
@@ -30,7 +29,6 @@ def test_large_frames_on_a_slow_link_make_no_election(size: int, count: int) -> 
     assert not started
 
 
-@pytest.mark.slow
 def test_a_follower_that_is_receiving_a_frame_helps_no_other_to_depose_the_leader() -> None:
     sim = SimCluster(3, seed=1)
     leader = sim.elect()

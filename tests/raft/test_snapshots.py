@@ -53,7 +53,6 @@ def test_a_follower_without_room_for_a_snapshot_keeps_its_reserve() -> None:
     sim.check_nothing_lost()
 
 
-@pytest.mark.slow
 def test_publishing_goes_on_while_a_snapshot_is_sent() -> None:
     sim = SimCluster(3, seed=4, settings=SHORT_LOG)
     node = far_behind(sim)
@@ -105,7 +104,6 @@ def test_transfer_begins_anew_with_a_new_leader() -> None:
     sim.check_nothing_lost()
 
 
-@pytest.mark.slow
 def test_a_snapshot_that_does_not_load_halts_and_acks_nothing() -> None:
     sim = SimCluster(3, seed=8, settings=SHORT_LOG)
     node = far_behind(sim)

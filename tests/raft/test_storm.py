@@ -43,7 +43,6 @@ PLANTED = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.release(but=["keep_matching_entries"])
 @pytest.mark.parametrize("cure", PLANTED)
 def test_storm_finds_a_planted_bug(cure: str) -> None:

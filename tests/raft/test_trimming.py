@@ -1,13 +1,9 @@
 """The log that brokers keep for their peers spares them snapshots, and is bounded."""
 
-import pytest
-
 from holdfast.chaos.sim import SimCluster
 from holdfast.cluster.raft.settings import EngineSettings
 
 from .snapshots_kit import installed, publish_in_turn
-
-pytestmark = pytest.mark.slow
 
 SETTINGS = EngineSettings(keep_entries=8, keep_entries_for_laggards=30)
 

@@ -117,7 +117,6 @@ def test_a_reader_fails_after_all_disks_went_back(make, source, new_records):
     assert values == [b"monday", b"tuesday", b"tuesday"]
 
 
-@pytest.mark.slow
 def test_a_reader_that_resumed_without_a_leader_fails_once_there_is_one(make):
     week = make()
     reader, _ = week.follow("orders")
@@ -136,7 +135,6 @@ def test_a_reader_that_resumed_without_a_leader_fails_once_there_is_one(make):
     assert isinstance(reader.exception(), HistoryChangedError)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("settings", [{}, SHORT_LOG], ids=["long log", "trimmed log"])
 @pytest.mark.parametrize("elections", [0, 1, 4], ids=["lower term", "same term", "higher term"])
 def test_the_intact_broker_keeps_its_records_and_disturbs_nobody(make, settings, elections):
@@ -183,7 +181,6 @@ def test_a_broker_follows_no_leader_that_lacks_only_its_last_committed_entry(mak
     assert week.export("n3") == [b"tuesday"]
 
 
-@pytest.mark.slow
 def test_readers_leave_the_intact_broker_and_only_those_of_its_version_fail(make):
     week = make()
     old, _ = week.follow("orders")
@@ -230,7 +227,6 @@ def test_the_command_exports_what_only_the_intact_broker_has(make, tmp_path, cap
     assert "the folder delayed cannot be imported" in notes
 
 
-@pytest.mark.slow
 def test_an_emptied_broker_ends_the_conflict(make):
     week = make()
     week.publish(b"tuesday-1", b"tuesday-2")
@@ -267,7 +263,6 @@ def test_an_uncommitted_tail_of_a_repeated_term_is_dropped(make, caplog):
 
 
 @pytest.mark.parametrize("settings", [{}, SHORT_LOG], ids=["long log", "trimmed log"])
-@pytest.mark.slow
 def test_a_follower_and_a_reader_that_missed_more_than_the_table_holds_catch_up(make, monkeypatch, settings):
     monkeypatch.setattr(leaderships, "MAX_LEADERSHIPS", 3)
     week = make(**settings)
@@ -299,7 +294,6 @@ def test_a_deposed_leaders_tail_is_no_other_version(make):
     assert [week.export(node_id) for node_id in ALL] == [None] * 3
 
 
-@pytest.mark.slow
 def test_erase_and_vacuum_are_no_other_version(make):
     week = make()
     week.elect_anew(2)
@@ -319,7 +313,6 @@ def test_erase_and_vacuum_are_no_other_version(make):
     assert [week.export(node_id) for node_id in ALL] == [None] * 3
 
 
-@pytest.mark.slow
 def test_recovering_the_intact_broker_keeps_its_version(make):
     week = make()
     week.elect_anew(1)
@@ -347,7 +340,6 @@ def test_leaders_below_the_level_write_no_id(make):
         assert leaderships.read(reader) == [leaderships.UNNAMED]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_the_scenario_keeps_its_promises(seed):
     assert run(make_plan(seed, scenario="rollbacks")).violations == ()

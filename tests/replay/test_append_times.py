@@ -16,8 +16,6 @@ from holdfast.v1.methods import Groups, Replays
 from tests.apply.kit import apply, empty_cluster, exported, passes
 from tests.changes.kit import words_of
 
-pytestmark = pytest.mark.slow
-
 HOUR = timedelta(hours=1)
 LATE = "skips up to 2 records that were appended more than a minute after that time"
 

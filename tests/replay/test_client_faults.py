@@ -33,7 +33,6 @@ async def fill(bus: holdfast.Client, count: int, **options: int) -> None:
         )
 
 
-@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(
     cuts=st.lists(st.one_of(st.none(), st.integers(0, 4)), max_size=5),
@@ -202,7 +201,6 @@ async def test_an_unknown_topic() -> None:
             await anext(bus.replay("no"))
 
 
-@pytest.mark.slow
 async def test_a_burst_of_replays_opens_only_some_at_a_time(client, test, monkeypatch) -> None:
     opening, counts, read = set(), [], ResumingReplay._read
 
@@ -224,7 +222,6 @@ async def test_a_burst_of_replays_opens_only_some_at_a_time(client, test, monkey
     assert ([record.value for record in records], max(counts)) == ([b"v"] * 100, 64)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("answers", [True, False])
 def test_replays_wait_for_their_turn_as_long_as_others_are_answered(monkeypatch, answers) -> None:
     opening, counts, read = set(), [], ResumingReplay._read

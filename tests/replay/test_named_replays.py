@@ -263,7 +263,6 @@ async def test_a_replay_says_when_live_records_leave_it_no_slot():
         assert (await bus.replay_info("fix")).state == "done"
 
 
-@pytest.mark.slow
 async def test_with_max_lease_a_replayed_record_in_the_worker_does_not_wait_behind_live_records(client, test):
     replayed = []
 

@@ -15,8 +15,6 @@ from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.rpc.services.consume.received_group import ReceivedGroup
 from tests.support.sim_callers import TopicStage
 
-pytestmark = pytest.mark.slow
-
 
 class Scene(TopicStage):
     """Has the group ``g``, which has handled some records."""

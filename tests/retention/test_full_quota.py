@@ -12,8 +12,6 @@ from holdfast.errors import StorageFullError
 from tests.support.sim_quota import ENGINE, MIB, QUOTA, fill, play, shrinks_to
 from tests.support.sim_stage import Stage
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def stage(request):

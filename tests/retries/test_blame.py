@@ -201,7 +201,6 @@ def test_a_joined_member_holds_a_quarter_after_each_loss(ordering, kills, sizes)
     assert work(group, group.start()) == sizes
 
 
-@pytest.mark.slow
 def test_the_work_of_an_ack_does_not_grow_with_the_suspects():
     def lines(records):
         group = Group(records=records)

@@ -10,8 +10,6 @@ from holdfast.client.consuming.member_core import MemberCore
 from holdfast.cluster.delivery.partition import flow
 from tests.support.testbus import publish_at_once
 
-pytestmark = pytest.mark.slow
-
 LONGEST = 10
 
 

@@ -15,8 +15,6 @@ import pytest
 from holdfast import Record, Retry, subscriber
 from holdfast.testing import TestBus
 
-pytestmark = pytest.mark.slow
-
 ATTEMPTS = 3
 
 

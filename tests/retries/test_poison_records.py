@@ -21,7 +21,6 @@ def _plan(seed: int, guest: str) -> Plan:
 
 
 @pytest.mark.release(but=["1-poisoned", "2-once", "3-poisoned", "5-once"])
-@pytest.mark.slow
 @pytest.mark.parametrize("guest", ["poisoned", "once"])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_members_keep_their_guarantees_with_poison_records(seed: int, guest: str) -> None:
@@ -29,7 +28,6 @@ def test_members_keep_their_guarantees_with_poison_records(seed: int, guest: str
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_seeds_cover_crashes_retries_and_dead_letters() -> None:
     """The guarantees would also hold in a run in which no member dies."""
     deaths = letters = 0
@@ -49,7 +47,6 @@ def test_the_seeds_cover_crashes_retries_and_dead_letters() -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_seeds_cover_at_most_once_deliveries() -> None:
     """The guarantees would also hold in a run without deliveries."""
     handed = 0
@@ -62,7 +59,6 @@ def test_the_seeds_cover_at_most_once_deliveries() -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.parametrize("guest", ["poisoned", "once"])
 def test_the_same_seed_gives_the_same_trace(guest: str) -> None:
     assert run(_plan(3, guest)).trace == run(_plan(3, guest)).trace

@@ -37,7 +37,6 @@ async def check_outcome(bus, action):
         await bus.dead_letter_record("g", FIRST)
 
 
-@pytest.mark.slow
 async def test_one_time_callers_get_their_suspects_and_a_retry_clears_a_suspect(test, bus):
     await define(bus, ordering="none", ack_timeout=5)
     await bus.publish_many("t", range(7))
@@ -51,7 +50,6 @@ async def test_one_time_callers_get_their_suspects_and_a_retry_clears_a_suspect(
     assert [it.record.offset for it in await bus.receive("g", 100)] == [1, 2]
 
 
-@pytest.mark.slow
 async def test_a_diagnosis_names_suspects_before_the_rate_limit(test, bus):
     await define(bus, ordering="none", ack_timeout=5, rate_limit=4)
     await bus.publish_many("t", range(50))

@@ -8,8 +8,6 @@ import pytest
 
 from tests.support.advice import printed_commands, recipe
 
-pytestmark = pytest.mark.slow
-
 NARROW = "--to out --where json.odd"
 
 

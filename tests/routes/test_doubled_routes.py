@@ -37,7 +37,6 @@ async def test_the_doctor_advises_a_deletion_only_if_it_loses_nothing(client, te
     assert found == ([command] if command else [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("old", "new"), [("atlantic", "eastern"), ("eastern", "atlantic")])
 async def test_apply_names_the_former_route_until_it_is_deleted(old, new):
     async with empty_cluster() as bus:

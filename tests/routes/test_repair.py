@@ -157,7 +157,6 @@ async def replace_route(bus, erased, former_key, name, new_key, *, erases_first=
         await bus.erase("out", erased)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("erases_first", [True, False])
 @pytest.mark.parametrize("name", ["r", "renamed"])
 @pytest.mark.parametrize(
@@ -178,7 +177,6 @@ async def test_an_erased_key_does_not_return_through_a_new_route_with_another_ne
     assert {4, 22} & set(await copies(bus)) == {22}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("former_key", "erased"), [("json.user", "u4"), (None, "k4")])
 async def test_a_new_route_that_can_recognise_the_erased_key_is_repaired(bus, former_key, erased):
     await replace_route(bus, erased, former_key, "renamed", "json.user")
@@ -186,7 +184,6 @@ async def test_a_new_route_that_can_recognise_the_erased_key_is_repaired(bus, fo
     assert await copies(bus) == [0, 2, *EVEN[3:], 22]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("new_key", [None, "string(json.n)"])
 @pytest.mark.parametrize("former_condition", [RIGHT, "false"])
 async def test_an_erased_key_does_not_return_while_the_former_route_exists(bus, former_condition, new_key):
@@ -204,7 +201,6 @@ async def test_an_erased_key_does_not_return_while_the_former_route_exists(bus, 
     assert 4 not in await copies(bus)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "other",
     [{"new_key": "json.user"}, {}, {"new_key": "'x'", "to": "dead"}, {"new_key": "'x'", "source": "dead"}],
@@ -241,7 +237,6 @@ async def act(bus, test, steps):
         await test.settle()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps",
     [
@@ -261,7 +256,6 @@ async def test_a_route_that_gave_other_keys_only_after_the_last_erase_allows_a_r
     assert sorted(keys) == sorted(b"k%d" % n for n in EVEN if n != 4)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps",
     [
@@ -288,7 +282,6 @@ async def test_a_route_that_may_have_given_other_keys_before_an_erase_prevents_a
     assert 6 not in await copies(bus)
 
 
-@pytest.mark.slow
 async def test_an_erased_key_does_not_return_after_the_trail_has_forgotten_the_former_route(bus, test):
     await replace_route(bus, "u4", "json.user", "renamed", None)
     await test.advance(91 * 86_400)
@@ -297,7 +290,6 @@ async def test_an_erased_key_does_not_return_after_the_trail_has_forgotten_the_f
         await bus.repair_route("renamed", "earliest")
 
 
-@pytest.mark.slow
 async def test_the_search_of_the_trail_goes_on_in_the_next_turn(bus, monkeypatch):
     monkeypatch.setattr("holdfast.cluster.routing.former_keys._CHANGE", 10**6)
     await replace_route(bus, "u4", "json.user", "renamed", None)
@@ -443,7 +435,6 @@ async def test_the_number_of_repairs_is_bounded(bus, monkeypatch):
         await bus.repair_route("r", "earliest", timeout=0.1)
 
 
-@pytest.mark.slow
 def test_a_repair_outlives_the_leader_while_the_route_goes_on(small_steps):
     stage = Stage(level=LATEST)
     process, killed = stage.program(), []
@@ -466,7 +457,6 @@ def test_a_repair_outlives_the_leader_while_the_route_goes_on(small_steps):
     assert stage.until(task) == (5, list(range(0, 40, 2)))
 
 
-@pytest.mark.slow
 def test_a_repair_waits_for_feature_level_9():
     stage = Stage(level=8, nodes=1)
     process = stage.program()
@@ -494,7 +484,6 @@ def wrongly(commands):
     return commands
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("where", [RIGHT, f'{RIGHT} && key != "ada"'], ids=["kept", "withheld"])
 @pytest.mark.parametrize("printer", ["route set", "apply", "changes"])
 def test_the_printed_repair_starts_where_the_replaced_condition_began(wrongly, tmp_path, printer, where):
@@ -514,7 +503,6 @@ def test_the_printed_repair_starts_where_the_replaced_condition_began(wrongly, t
     assert sorted(json.loads(each.value)["n"] for each in wrongly.test.records("out")) == [2, 3, 4, 6, 8, 10]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("known", [True, False])
 def test_a_printed_repair_warns_if_its_start_is_unknown(wrongly, monkeypatch, known):
     if not known:
@@ -524,7 +512,6 @@ def test_a_printed_repair_warns_if_its_start_is_unknown(wrongly, monkeypatch, kn
         assert ("--from earliest" in printed, "may need a later start" in printed) == (not known, not known)
 
 
-@pytest.mark.slow
 def test_the_question_of_a_seek_counts_the_duplicates_and_names_the_repair(wrongly):
     (question,) = wrongly("route seek r --to earliest", answer=False, status=1).questions
     assert "copies 2 records a second time; `holdfast route repair r --from" in question

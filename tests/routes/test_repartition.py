@@ -122,7 +122,7 @@ async def test_start_refuses_what_would_mix_or_repeat_records(bus):
 
 @pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seed", [0, 1])
 async def test_a_moved_group_gets_exactly_the_unsettled_records(bus, test, ordering, semantics, seed):
     chance, options = (
         random.Random(f"{seed} {ordering} {semantics}"),
@@ -468,7 +468,6 @@ async def test_the_status_warns_a_caller_who_may_not_see_all_readers(bus, caplog
     assert "others may still use old" in caplog.text
 
 
-@pytest.mark.slow
 async def test_status_lists_what_stays_behind_without_holding_a_step_back(bus):
     await bus.allow("root", "manage", "*")
     await bus.allow("shop", "publish", "topic:old")
@@ -500,7 +499,6 @@ async def test_status_names_a_second_route_from_a_set_up_file(bus):
     assert missing.endswith("doubles the records of new: holdfast route delete repartition.old.17")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("keeps_route", [False, True])
 async def test_only_a_second_move_finds_copies_in_the_old_topic(bus, test, keeps_route):
     await publish(bus, [] if keeps_route else [1])

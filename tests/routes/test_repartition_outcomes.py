@@ -8,8 +8,6 @@ import pytest
 from holdfast import Nack
 from tests.support.advice import printed_commands
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def shop(advice):

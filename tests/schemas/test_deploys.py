@@ -35,7 +35,6 @@ async def bus():
         yield client
 
 
-@pytest.mark.slow
 def test_an_unchanged_type_is_recognized_after_an_upgrade_of_holdfast_or_pydantic():
     unknown = []
     for library, name, *documents in map(json.loads, STORED.read_bytes().splitlines()):

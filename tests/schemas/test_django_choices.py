@@ -42,7 +42,6 @@ def test_the_schema_lists_the_choices():
     assert fields["levels"]["additionalProperties"] == {"enum": [1, 3]}
 
 
-@pytest.mark.slow
 def test_arrow_gives_a_choice_the_type_of_its_value():
     import pyarrow as pa
     from msgspec.inspect import type_info

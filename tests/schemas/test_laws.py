@@ -25,8 +25,6 @@ from holdfast.testing import TestBus
 from holdfast.v1.schemas_pb2 import SchemaVersion
 from tests.schemas.generated_types import LEAVES, Member, draw_event, draw_events, draw_kind, optional, union
 
-pytestmark = pytest.mark.slow
-
 #: Each pair names a type, and a type that reads more.
 WIDER = [("percent", "int"), ("int", "float"), ("int", "either"), ("int", "decimal"), ("enum", "more"),
          ("short", "str"), ("aware", "datetime"), ("naive", "datetime"), ("uuid", "str"), (r"^\w+$", "str"),

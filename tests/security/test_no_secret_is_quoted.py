@@ -138,7 +138,6 @@ def assert_hidden(secret, text):
     assert [word for word in words if word in "".join(text.split())] == []
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("capsys")
 @pytest.mark.parametrize(("way", "name"), PATHS, ids=lambda each: getattr(each, "__name__", each))
 def test_a_secret_in_place_of_a_path_is_hidden_and_a_mistyped_path_is_named(way, name, request):
@@ -166,7 +165,6 @@ def test_every_option_that_names_a_file_of_credentials_is_tried():
     assert found == COMMANDS.keys() - {"security show"}
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("capsys")
 @pytest.mark.parametrize("kind", ["pem", "token_cut_off"])
 def test_a_malformed_secret_in_its_own_setting_is_hidden(kind, request):

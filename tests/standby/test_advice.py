@@ -6,8 +6,6 @@ import shlex
 from collections import Counter
 from pathlib import Path
 
-import pytest
-
 from holdfast.storage.identity import open_store
 from tests.support.advice import printed_commands
 
@@ -16,7 +14,6 @@ def record(n):
     return b'{"n": %d}' % n
 
 
-@pytest.mark.slow
 def test_the_import_and_the_publish_bring_back_each_lost_record_once(make, advice):
     sites = make()
     sites.run(sites.bus.publish_later("t", record(-1), "k", delay=40))

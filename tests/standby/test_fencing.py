@@ -13,8 +13,6 @@ from holdfast.chaos.sim.network import peer_address_of
 from holdfast.storage import incarnation
 from tests.support.replica_kit import delete
 
-pytestmark = pytest.mark.slow
-
 
 def assert_fenced(sites, *node_ids, within=5):
     assert sites.cluster.run_until(lambda: sites.fenced() == list(node_ids), within)

@@ -12,8 +12,6 @@ from holdfast.v1 import bus_pb2
 
 from .sites import Sites
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def sites():

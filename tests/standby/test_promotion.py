@@ -260,7 +260,6 @@ def test_a_promotion_is_committed_and_remembers_the_unfenced_brokers_of_an_earli
     assert [each.node_id for each in Configuration.decode(note.content).unfenced] == ["n0", "n1"]
 
 
-@pytest.mark.slow
 def test_the_plan_names_the_time_of_the_last_record_although_the_disk_has_not_applied_it(make):
     """The operator learns from this time which records a promotion gives up."""
     sites = make()
@@ -282,7 +281,6 @@ def test_a_standby_that_is_copying_onto_a_new_disk_cannot_be_promoted(make):
         promotion.plan(w, "n2")
 
 
-@pytest.mark.slow
 def test_a_broker_that_waits_to_be_added_cannot_be_promoted(make):
     sites = make()
     sites.cut_off(["n2"])
@@ -431,7 +429,6 @@ def test_all_parents_fit_into_a_handshake():
     assert hello.ByteSize() < HELLO_BYTES - 1500
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_site_is_lost_under_running_clients(seed):
     assert run(make_plan(seed, scenario="site_loss")).violations == ()
@@ -449,7 +446,6 @@ def test_a_broker_that_waits_to_be_added_does_not_deny_that_topics_exist(make):
             sites.run(call())
 
 
-@pytest.mark.slow
 def test_a_standby_on_a_new_disk_says_that_it_has_joined_only_when_it_has_the_records_again(make):
     sites = make(message_entries=1, window_messages=1)
     sites.publish(b"b")

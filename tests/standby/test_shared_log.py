@@ -41,7 +41,6 @@ def test_only_entries_that_are_certainly_equal_count_as_shared(terms, term, comm
     assert promotion.shared_index(w, PROMOTED) == shared
 
 
-@pytest.mark.slow
 def test_a_record_that_the_standby_has_committed_but_not_applied_is_shared(make):
     sites = make()
     before = sites.core("n1").applied_index

@@ -9,7 +9,6 @@ from holdfast.chaos.sim.run import run
 from holdfast.cluster.levels import LATEST
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("size", "kind"), [(3, "power"), (1, "power"), (1, "crash_all"), (1, "cut")])
 def test_a_fault_at_each_step_loses_nothing(size, kind):
     # The steps are the first entry, the promotions, the election and the demotions.
@@ -19,7 +18,6 @@ def test_a_fault_at_each_step_loses_nothing(size, kind):
     assert f"at step {len(faults) - 1}," in outcome.timeline
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_drawn_faults_lose_nothing(seed):
     assert run(make_plan(seed, scenario="site_switch")).violations == ()

@@ -6,7 +6,6 @@ import random
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -221,7 +220,7 @@ class Comparison(RuleBasedStateMachine):
 
 
 Comparison.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
-TestComparison = pytest.mark.slow(Comparison.TestCase)
+TestComparison = Comparison.TestCase
 
 
 # -- determinism -----------------------------------------------------------------

@@ -119,7 +119,6 @@ def test_a_table_with_a_damaged_name_is_not_replaced_by_an_empty_one(folder):
         opened(folder)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("missing", [1, 40])
 def test_a_truncated_main_file_is_refused(folder, missing):
     store = opened(folder)
@@ -132,7 +131,6 @@ def test_a_truncated_main_file_is_refused(folder, missing):
         opened(folder)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("interruption", [None, signal.SIGTERM, signal.SIGKILL])
 def test_a_sound_main_file_that_lacks_only_free_pages_opens(folder, monkeypatch, interruption):
     if interruption:

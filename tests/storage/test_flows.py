@@ -69,7 +69,6 @@ rows = st.builds(
 )
 
 
-@pytest.mark.slow
 @given(rows)
 def test_a_retry_row_round_trips_except_for_truncated_errors(row: retries.RetryRow) -> None:
     w = MemoryStore().writer()

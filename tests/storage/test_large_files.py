@@ -13,8 +13,6 @@ from holdfast.rpc.settings import MAX_QUOTA_BYTES, make
 from holdfast.storage.identity import open_existing, open_store
 from holdfast.storage.port import Table
 
-pytestmark = pytest.mark.slow
-
 GIB, TIB = 1 << 30, 1 << 40
 #: Each of LMDB's two meta pages holds the number of the last page in use at this offset.
 LAST_PAGE_AT = 136

@@ -28,7 +28,6 @@ def offsets(cursor, reader):
     return [row.base_offset for row, _ in cursor.batches(reader)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 def test_any_budget_holes_and_archived_chunks_give_the_records_of_a_plain_pass(seed, monkeypatch):
     draw = random.Random(seed)

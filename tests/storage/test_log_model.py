@@ -13,7 +13,6 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 
-import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
@@ -224,7 +223,6 @@ def same_batch(r: Reader, row: IndexRow, b: Batch) -> None:
     assert (row.min_timestamp_us, row.max_timestamp_us) == (b.low, b.high)
 
 
-@pytest.mark.slow
 def test_logs_match_the_model(fresh_store: FreshStore) -> None:
     machine = type("Machine", (LogMachine,), {"fresh_store": staticmethod(fresh_store)})
     run_state_machine_as_test(

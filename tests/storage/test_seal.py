@@ -71,7 +71,6 @@ def test_no_flipped_bit_is_read(fresh_store: Fresh, table: Table, key: bytes, va
             assert r.get(table, key) == b"anew"
 
 
-@pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(command=st.binary(max_size=100), bit=st.integers(min_value=0, max_value=1 << 20))
 def test_no_flipped_bit_of_a_log_entry_is_read(fresh_store: Fresh, command: bytes, bit: int) -> None:

@@ -414,7 +414,6 @@ def test_pieces_need_not_match_frames(step: int) -> None:
 # -- LMDB: readers during the switch, and crashes within it ----------------------
 
 
-@pytest.mark.slow
 def test_readers_finish_on_the_old_environment(tmp_path: Path) -> None:
     """Readers never stop and never see a mixture; the old files go with the last of them."""
     target = open_store(tmp_path / "n2", "c", "n2", 64 * MIB, map_size=64 * MIB)
@@ -587,7 +586,6 @@ store.close()
 """
 
 
-@pytest.mark.slow
 def test_a_crash_at_any_step_leaves_the_old_or_the_new(tmp_path: Path) -> None:
     new_stream = tmp_path / "stream"
     new_stream.write_bytes(STREAM)

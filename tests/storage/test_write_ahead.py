@@ -427,7 +427,6 @@ def test_the_file_has_its_size_from_the_start(store: LmdbStore) -> None:
     assert os.stat(store.path / "ahead.wal").st_size == AHEAD_FILE
 
 
-@pytest.mark.slow
 def test_readers_see_a_consistent_state_during_writes(store: LmdbStore) -> None:
     """Shows, records and commits beside threads that read: all rows of a moment, or none."""
     stop = threading.Event()

@@ -40,7 +40,6 @@ async def publish(bus, count):
             )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
@@ -66,7 +65,6 @@ async def test_all_workers_together_keep_the_rate_and_lose_no_attempt(options):
             assert b"small" in {record.header("customer") for _, record in calls}
 
 
-@pytest.mark.slow
 async def test_retries_count_and_get_their_turn():
     async def fail_once(record):
         if record.attempt == 1 and record.key == b"0":
@@ -81,7 +79,6 @@ async def test_retries_count_and_get_their_turn():
         assert [record.attempt for _, record in calls if record.key == b"0"] == [1, 2]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", ["partition", "none"])
 async def test_calls_do_not_crowd_together_after_a_slow_one(ordering):
     async with TestBus() as bus:
@@ -96,7 +93,6 @@ async def test_calls_do_not_crowd_together_after_a_slow_one(ordering):
         assert min(gaps([time for time, _ in calls])) > 0.49
 
 
-@pytest.mark.slow
 async def test_a_limit_is_named_as_the_bottleneck_and_changes_at_once(client, test):
     await client.create_topic("jobs")
     await publish(client, 30)
@@ -113,7 +109,6 @@ async def test_a_limit_is_named_as_the_bottleneck_and_changes_at_once(client, te
     assert len(calls) == 30
 
 
-@pytest.mark.slow
 async def test_a_seek_and_a_named_replay_get_no_rate_of_their_own(client, test):
     await client.create_topic("jobs")
     await publish(client, 8)
@@ -129,7 +124,6 @@ async def test_a_seek_and_a_named_replay_get_no_rate_of_their_own(client, test):
     assert min(gaps([time for time, _ in calls])) > 0.99
 
 
-@pytest.mark.slow
 async def test_a_caller_of_receive_waits_for_the_rate(client, test):
     await client.create_topic("jobs")
     await publish(client, 8)
@@ -165,7 +159,6 @@ def test_the_limit_needs_feature_level_8():
     assert missing_feature(wanted, 8) is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("limit", [{"rate_limit": 1}, {"fair_by": "customer", "tenant_rate": 1}], ids=str)
 async def test_a_replay_says_that_the_limit_of_its_group_holds_it_back(client, test, limit):
     await client.create_topic("jobs")
@@ -177,7 +170,6 @@ async def test_a_replay_says_that_the_limit_of_its_group_holds_it_back(client, t
     assert "waits for a limit of group api" in (await client.replay_info("fix")).reason
 
 
-@pytest.mark.slow
 async def test_an_idle_worker_begins_a_retry_while_a_replay_and_a_tenant_wait_for_their_rates(client, test):
     async def work(record):
         if record.key == b"bad":

@@ -51,7 +51,6 @@ class Limited(Model):
         self.ahead.clear()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -62,7 +61,6 @@ def test_limits_are_kept_in_any_run(ordering: int, seed: int) -> None:
     model.finish()
 
 
-@pytest.mark.slow
 def test_the_model_sees_tenants_at_their_limit() -> None:
     """Runs in which nobody comes near a limit prove nothing."""
     at_limit = 0

@@ -118,7 +118,6 @@ def test_a_clock_that_jumps():
     assert len(client.seen) > seen + 2
 
 
-@pytest.mark.slow
 def test_a_tenant_is_found_while_all_members_are_busy():
     world = World({"t": 1})
     (client,) = members(world, 1, fair(), credits=1)

@@ -2,8 +2,6 @@
 
 from collections import deque
 
-import pytest
-
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.partition.limiter import WHOLE
@@ -11,8 +9,6 @@ from holdfast.cluster.state.replay_view import find_replay
 from holdfast.v1 import bus_pb2, log_pb2
 from tests.support.live_kit import GROUP, ROOM, World
 from tests.support.scheduler_kit import unpack
-
-pytestmark = pytest.mark.slow
 
 
 class Bus(World):

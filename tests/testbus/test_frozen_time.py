@@ -50,7 +50,6 @@ def test_an_embedded_broker_names_the_clock(freeze):
         pass
 
 
-@pytest.mark.slow
 def test_a_synchronous_wait_times_out_if_only_the_tests_thread_sees_the_frozen_clock(monkeypatch):
     real, tester = time.monotonic, threading.current_thread()
     with TestBus() as test, monkeypatch.context() as patch:

@@ -3,11 +3,7 @@
 import asyncio
 import threading
 
-import pytest
-
 from holdfast.testing import TestBus
-
-pytestmark = pytest.mark.slow
 
 
 async def test_waiting_for_threads_is_not_taken_for_an_endless_test(monkeypatch):

@@ -14,8 +14,6 @@ from holdfast.errors import ClosedError, FailedPreconditionError, InvalidArgumen
 from holdfast.outbox import Relay, SqliteOutbox
 from holdfast.testing import TestBus, embedded_sync
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def bus():

@@ -6,8 +6,6 @@ import pytest
 
 from tests.support.advice import printed_commands
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(("printer", "value"), [("apply", 1), ("changes", 2)])
 def test_the_advised_deletion_ends_only_the_spare_schedule(advice, tmp_path, printer, value):

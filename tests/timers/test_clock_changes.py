@@ -9,8 +9,6 @@ from importlib.resources import files
 from io import BytesIO
 from zoneinfo import ZoneInfo
 
-import pytest
-
 from holdfast.cluster.timers.timetable import SECOND_US, due_ticks, next_tick
 from holdfast.v1.timers_pb2 import MISSED_TICKS_ALL, MISSED_TICKS_ONCE, Schedule
 
@@ -71,7 +69,6 @@ def read_the_clock(cron, zone, moments):
             yield at_us
 
 
-@pytest.mark.slow
 def test_every_kind_of_change_gives_the_right_ticks_on_time_and_after_an_outage():
     kinds = kinds_of_change()
     assert {"America/Nuuk", "America/Godthab", "America/Scoresbysund"} & {zone.key for zone, _ in kinds}

@@ -4,8 +4,6 @@ import pytest
 
 from tests.apply.kit import apply, empty_cluster, passes, plan_of
 
-pytestmark = pytest.mark.slow
-
 NIGHTLY = {"topic": '"jobs"', "value": '"report"', "cron": '"0 3 * * MON"'}
 
 

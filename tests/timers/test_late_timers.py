@@ -94,7 +94,6 @@ def test_a_short_jump_of_the_clock_fires_nothing(stage):
     play(stage, story)
 
 
-@pytest.mark.slow
 def test_a_jump_that_lasts_for_a_minute_counts(stage):
     async def story(bus):
         await bus.publish_later("mail", b"in an hour", delay=HOUR_S)

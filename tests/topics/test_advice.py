@@ -1,10 +1,6 @@
 """The printed undo of a topic's change removes only the records that it announces, under traffic."""
 
-import pytest
-
 from tests.support.advice import printed_commands
-
-pytestmark = pytest.mark.slow
 
 
 def test_the_undo_of_a_shorter_retention_keeps_all_records(advice):

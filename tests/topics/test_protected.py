@@ -71,7 +71,6 @@ async def test_a_repartitioning_passes_the_setting_on(client, test):
         await start(client, "old", "other")
 
 
-@pytest.mark.slow
 async def test_only_a_file_that_names_the_setting_removes_it():
     async with empty_cluster() as bus:
         await apply(bus, "topics.t.protected = true")

@@ -354,7 +354,6 @@ def consumed_by(op: log_pb2.TransactOp) -> list[Place]:
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -366,7 +365,6 @@ def test_random_runs_keep_the_invariants(ordering: int, seed: int) -> None:
     model.finish()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))

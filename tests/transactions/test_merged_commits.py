@@ -272,7 +272,6 @@ async def test_traces_follow_each_record(test, wire, monkeypatch):
     assert set(around) == {trace.INVALID_SPAN}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", ["key", "partition"])
 async def test_a_killer_among_waiting_commits_is_the_only_dead_letter_and_order_holds(test, ordering):
     crashes = []

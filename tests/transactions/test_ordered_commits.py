@@ -106,7 +106,6 @@ async def outcomes(calls):
     return [type(each).__name__ for each in await asyncio.gather(*calls, return_exceptions=True)]
 
 
-@pytest.mark.slow
 async def test_a_burst_takes_few_requests_at_a_time_and_each_call_gets_its_own_result(bus, wire):
     names = [str(number) for number in range(2_000)]
     delayed = await asyncio.gather(*[delay(bus, name, name) for name in names])
@@ -140,7 +139,6 @@ async def test_transactions_that_refuse_a_partial_repeat_are_judged_one_by_one(b
     assert await outcomes(calls) == ["tuple", "tuple", DuplicateKeysError.__name__, "tuple"]
 
 
-@pytest.mark.slow
 async def test_a_refused_call_fails_no_other_and_the_order_holds(bus, wire):
     async def postpone_once(request, send, tries):
         if [change.record.value for change in request.delays] == [b"2"]:
@@ -156,7 +154,6 @@ async def test_a_refused_call_fails_no_other_and_the_order_holds(bus, wire):
     assert await waiting(bus) == {"first": b"0", "n": b"3", "other": b"4"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("names", "alone"), [(100, 16), (10, 99)])
 async def test_a_refused_burst_is_tried_in_smaller_merges_unless_it_repeats_names(bus, wire, names, alone):
     await bus.set_schema("t", {"type": "integer"})
@@ -168,19 +165,16 @@ async def test_a_refused_burst_is_tried_in_smaller_merges_unless_it_repeats_name
     assert wire.sizes.count(1) == 1 + alone
 
 
-@pytest.mark.slow
 async def test_large_delays_share_requests_too(bus, wire):
     await asyncio.gather(*[delay(bus, bytes(100_000)) for _ in range(21)])
     assert wire.sizes == [1, 10, 10]
 
 
-@pytest.mark.slow
 async def test_a_burst_for_one_name_shares_requests_and_the_last_call_wins(bus, wire):
     await asyncio.gather(*[delay(bus, b"%d" % number, "n") for number in range(600)])
     assert (await waiting(bus), len(wire.sizes) < 60) == ({"n": b"599"}, True)
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_call_that_gives_up_fails_no_other_and_is_not_overtaken(bus, wire):
     async def hold(request, send, tries):
@@ -212,7 +206,6 @@ async def test_a_call_that_is_cancelled_before_its_request_is_not_sent(bus):
     assert await values(bus) == [b"a", b"c", b"d"]
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_full_disk_refuses_delays_but_holds_up_no_cancellation(bus, wire):
     async def refuse(request, send, tries):
@@ -226,7 +219,6 @@ async def test_a_full_disk_refuses_delays_but_holds_up_no_cancellation(bus, wire
     assert await outcomes(calls) == [StorageFullError.__name__] * 3 + ["bool"]
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_calls_stay_merged_while_there_is_no_leader(bus, wire):
     async def refuse(request, send, tries):
@@ -240,7 +232,6 @@ async def test_calls_stay_merged_while_there_is_no_leader(bus, wire):
     assert (await outcomes(calls), sorted(wire.sizes)) == (["Delayed"] * 20, [1, 19])
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_the_limit_of_idempotency_keys_fails_no_transaction_without_keys(bus, wire):
     async def refuse(request, send, tries):
@@ -253,7 +244,6 @@ async def test_the_limit_of_idempotency_keys_fails_no_transaction_without_keys(b
     assert await outcomes(calls) == ["tuple", "tuple", OverloadedError.__name__, "tuple"]
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_key_in_only_one_of_its_topics_keeps_a_transaction_apart_from_those_without_keys(bus, wire):
     async def refuse(request, send, tries):
@@ -277,7 +267,6 @@ async def test_audited_cancellations_go_alone_because_brokers_store_their_audit_
     assert wire.sizes == [1] * 4
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("first_try", ["refused", "lost", "committed"])
 def test_a_call_that_has_ended_is_not_stored_after_a_long_outage(wire, first_try):
     async def outage(request, send, tries):
@@ -329,7 +318,6 @@ async def test_an_unexpected_error_after_the_commit_sends_no_part_again(bus, mon
     assert await values(bus) == [b"a", b"b", b"c"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_order_for_each_name_holds_across_a_change_of_leader(seed):
     stage, chance = Stage(seed, level=LATEST), random.Random(seed)
@@ -380,7 +368,6 @@ def test_the_order_for_each_name_holds_across_a_change_of_leader(seed):
         stage.front.close()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *[pytest.param(n, marks=pytest.mark.release) for n in range(1, 30)]])
 def test_calls_take_effect_once_and_in_order_despite_lost_answers_and_crashes(wire, seed):
     stage, chance = Stage(seed, level=LATEST), random.Random(seed)

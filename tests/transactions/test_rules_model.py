@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -294,4 +293,4 @@ class Transactions(RuleBasedStateMachine):
 
 
 Transactions.TestCase.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)
-TestTransactions = pytest.mark.slow(Transactions.TestCase)
+TestTransactions = Transactions.TestCase

@@ -30,14 +30,12 @@ def _found(*seeds: int) -> set[str]:
     return {violation.promise for seed in seeds for violation in run(_plan(seed)).violations}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_transactions_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(_plan(seed)).violations == ()
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_seeds_cover_committed_refused_and_repeated_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The guarantees would also hold in a run without these cases."""
     outcomes: Counter[str] = Counter()
@@ -70,12 +68,10 @@ def test_the_seeds_cover_committed_refused_and_repeated_transactions(monkeypatch
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     assert run(_plan(7)).trace == run(_plan(7)).trace
 
 
-@pytest.mark.slow
 def test_the_checker_finds_records_that_only_the_broker_counts_as_leased(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

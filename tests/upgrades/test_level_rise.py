@@ -48,7 +48,6 @@ def test_the_members_of_a_plain_group_are_stored_without_a_change_of_leader():
         stage.front.close()
 
 
-@pytest.mark.slow
 def test_an_old_leader_still_raises_the_level_to_its_own_highest():
     stage = Stage(level=FIRST)
     process = stage.program()

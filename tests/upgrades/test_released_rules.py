@@ -63,7 +63,6 @@ def released_level(request: pytest.FixtureRequest, released_tree: Path) -> tuple
     return request.param, released.source(released.OF_LEVEL[request.param])
 
 
-@pytest.mark.slow
 def test_every_row_and_result_is_that_of_the_release(released_level: tuple[int, Path]) -> None:
     level, tree = released_level
     histories = []
@@ -88,7 +87,6 @@ def test_every_row_and_result_is_that_of_the_release(released_level: tuple[int, 
 
 
 @pytest.mark.release(but=[str(level) for level in sorted(released.OF_LEVEL)[-2:]])
-@pytest.mark.slow
 async def test_every_operation_gives_the_rows_of_the_release(released_level):
     level, tree = released_level
     own, latest = [await record_log(each) for each in (level, LATEST)]

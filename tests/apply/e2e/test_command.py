@@ -15,7 +15,7 @@ from holdfast.testing import embedded_broker_sync
 from tests.apply.kit import EXAMPLE, apply, exported, passes, plan_of, planned
 from tests.support.secure_clients import secured
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has brokers of its own")]
+pytestmark = pytest.mark.not_with_secure("has brokers of its own")
 
 
 def test_the_command_asks_and_its_status_tells_a_difference_from_a_failure(tmp_path, capsys, monkeypatch):

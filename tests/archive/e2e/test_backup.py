@@ -112,7 +112,6 @@ async def test_a_cluster_whose_archive_is_unused_is_restored_without_one(tmp_pat
         assert (site.node[Archive].location(), site.objects()) == (None, [])
 
 
-@pytest.mark.slow
 async def test_every_moment_around_an_erase_is_restored_without_the_key(tmp_path):
     async with archiving(tmp_path) as site:
         await site.archive()
@@ -162,7 +161,6 @@ async def test_a_backup_that_would_lack_records_fails(tmp_path, monkeypatch):
     assert not (tmp_path / "backup" / "points").exists()
 
 
-@pytest.mark.slow
 async def test_a_damaged_copy_is_reported_and_copied_again(tmp_path):
     place = tmp_path / "backup"
     async with archiving(tmp_path) as site:
@@ -205,7 +203,6 @@ def test_a_restored_archive_takes_no_location_with_credentials(tmp_path):
     assert "secret" not in str(caught.value)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("by", ["retention", "deletion"])
 async def test_records_are_restored_whose_objects_came_and_went_between_backups(tmp_path, by):
     place = tmp_path / "backup"

@@ -35,7 +35,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
 async def test_the_commands_report_an_unshared_directory_and_a_missing_object(tmp_path):
     """Redpanda #14479 and #29674: a half-configured archive evicts nothing, and says why."""
     async with (
@@ -94,7 +93,6 @@ async def test_setting_is_audited_and_only_administrators_see_the_location(tmp_p
         assert "private" in (await cluster.admin.archive_status()).problem
 
 
-@pytest.mark.slow
 async def test_an_update_from_a_released_client_keeps_the_setting(tmp_path):
     async with embedded_broker() as address, holdfast.connect(address) as bus:
         await bus.set_archive(tmp_path)
@@ -109,7 +107,6 @@ async def test_an_update_from_a_released_client_keeps_the_setting(tmp_path):
             assert (topic.retention_bytes, topic.archive_after_ms) == (size, 5_000)
 
 
-@pytest.mark.slow
 async def test_a_released_broker_does_not_silently_ignore_the_setting(tmp_path):
     cluster = LocalCluster(tmp_path, size=1)
     cluster.brokers["n1"].release = released.source(released.FOURTH_LEVEL)
@@ -122,7 +119,6 @@ async def test_a_released_broker_does_not_silently_ignore_the_setting(tmp_path):
             assert (await check_up(bus, limit=1)).findings == []
 
 
-@pytest.mark.slow
 async def test_the_command_asks_before_a_take_over_and_warns_of_old_backup_jobs(tmp_path, capsys):
     async with archiving(tmp_path) as site:
         await site.archive()
@@ -135,7 +131,6 @@ async def test_the_command_asks_before_a_take_over_and_warns_of_old_backup_jobs(
     assert "upgrade your backup jobs" in capsys.readouterr().err
 
 
-@pytest.mark.slow
 async def test_unknown_objects_are_reported_listed_and_deleted_only_after_a_question(
     tmp_path, capsys, caplog
 ):

@@ -100,7 +100,6 @@ async def test_an_erase_fetches_each_object_once(tmp_path, monkeypatch):
         assert len(await site.records()) == 65
 
 
-@pytest.mark.slow
 async def test_an_erase_goes_past_a_missing_object_and_searches_it_when_it_is_back(tmp_path):
     async with archiving(tmp_path) as site:
         await site.archive()
@@ -116,7 +115,7 @@ async def test_an_erase_goes_past_a_missing_object_and_searches_it_when_it_is_ba
         assert len(await site.records()) == 12
 
 
-@pytest.mark.parametrize("partitions", [1, pytest.param(64, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("partitions", [1, 64])
 async def test_an_erase_deletes_the_objects_of_a_deleted_topic(tmp_path, partitions):
     async with archiving(tmp_path, partitions) as site:
         await site.bus.publish_many("t", [b"v"] * 300, [str(number) for number in range(300)])
@@ -130,7 +129,6 @@ async def test_an_erase_deletes_the_objects_of_a_deleted_topic(tmp_path, partiti
         assert not files(tmp_path / "archive")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("topic", "id_shift"), [("t", 0), ("t", 1), ("local", 0)])
 async def test_an_erase_fails_with_the_objects_of_an_unknown_history(tmp_path, topic, id_shift):
     async with archiving(tmp_path) as site:
@@ -185,7 +183,6 @@ async def test_an_erase_waits_for_an_upload_that_has_read_the_key(tmp_path, monk
         assert await site.records() == others
 
 
-@pytest.mark.slow
 async def test_an_erase_waits_for_the_archive_and_survives_a_restart(tmp_path):
     async with archiving(tmp_path) as site:
         await site.archive()
@@ -205,7 +202,6 @@ async def test_an_erase_waits_for_the_archive_and_survives_a_restart(tmp_path):
     assert not holds_key(tmp_path)
 
 
-@pytest.mark.slow
 async def test_archived_records_are_erased_on_a_full_disk(tmp_path):
     async with archiving(tmp_path, quota_bytes=64 << 20) as site:
         await site.archive()
@@ -235,7 +231,6 @@ async def test_archived_copies_of_a_route_are_erased(tmp_path):
         assert not holds_key(tmp_path)
 
 
-@pytest.mark.slow
 async def test_a_promoted_standby_reads_the_archive_and_spares_the_old_site(tmp_path):
     first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
     west = {"node_id": "n2", "site": "west", "peer_listen": second}
@@ -259,7 +254,6 @@ async def test_a_promoted_standby_reads_the_archive_and_spares_the_old_site(tmp_
     assert not holds_key(tmp_path)
 
 
-@pytest.mark.slow
 async def test_a_standby_that_has_missed_an_erase_keeps_its_objects(tmp_path):
     first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
     west = {"node_id": "n2", "site": "west", "peer_listen": second}
@@ -278,7 +272,6 @@ async def test_a_standby_that_has_missed_an_erase_keeps_its_objects(tmp_path):
         assert await site.records() == records
 
 
-@pytest.mark.slow
 async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path, capsys):
     first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
     east, west = (
@@ -329,7 +322,6 @@ async def test_lost_records_in_the_archive_stay_for_the_export(tmp_path, capsys)
     assert len(json.loads(capsys.readouterr().out)["unreadable"]) == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("knows_objects", [True, False])
 async def test_a_recovered_copy_erases_old_objects_only_after_its_own_take_over(tmp_path, knows_objects):
     async with archiving(tmp_path) as site:

@@ -33,7 +33,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the released program is given no certificate")
 @pytest.mark.parametrize("release", [released.FIRST_RELEASE, released.FOURTH_LEVEL])
 async def test_a_released_client_replays_and_consumes_archived_records(tmp_path, release):
@@ -54,7 +53,6 @@ async def test_a_released_client_replays_and_consumes_archived_records(tmp_path,
     assert json.loads(printed) == [expected, expected]
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the released program is given no certificate")
 async def test_a_released_backup_is_complete_or_refused_and_a_new_client_continues_it(tmp_path):
     def back_up():
@@ -81,7 +79,6 @@ async def test_a_released_backup_is_complete_or_refused_and_a_new_client_continu
         assert await restored_records(tmp_path, "new") == await site.records()
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the released program is given no certificate")
 async def test_a_client_that_knows_no_salts_takes_a_complete_backup(tmp_path):
     async with archiving(tmp_path) as site:
@@ -120,7 +117,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the released program is given no certificate")
 async def test_a_released_backup_of_objects_without_salts_is_restored(tmp_path):
     await asyncio.to_thread(

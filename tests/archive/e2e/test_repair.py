@@ -107,7 +107,6 @@ async def test_a_forget_lets_backups_erases_and_moves_go_on(site, tmp_path):
             assert [each.offset async for each in restored.bus.replay("t", start=4)] == [4, 5, 6, 7]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", ["none", "key", "partition"])
 async def test_a_group_that_waits_at_a_lost_object_goes_on_after_a_forget(site, ordering):
     bus, found = site.bus, []
@@ -167,7 +166,6 @@ async def test_a_full_backup_replaces_a_damaged_file(site, tmp_path, caplog):
     assert f"{site.copy.name} of the backup was replaced" in caplog.text
 
 
-@pytest.mark.slow
 async def test_the_commands_show_the_loss_ask_and_leave_a_record(site, caplog):
     site.file.unlink()
     assert (await site.run("archive repair --from backup")).stdout == "put back 1 object\n"
@@ -183,7 +181,6 @@ async def test_the_commands_show_the_loss_ask_and_leave_a_record(site, caplog):
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.parametrize(("cure", "lost"), [("repair", 0), ("forget", 4)])
 async def test_the_advised_commands_give_up_only_the_records_without_an_intact_copy(site, cure, lost):
     await site.bus.create_group("g", holdfast.GroupDefinition(topics=["t"]))
@@ -209,7 +206,6 @@ async def test_the_advised_commands_give_up_only_the_records_without_an_intact_c
     assert (sorted(received), (await site.bus.group("g")).missed) == (sorted(expected), lost)
 
 
-@pytest.mark.slow
 async def test_a_restore_with_gaps_is_audited(site, tmp_path):
     await site.bus.create_topic("people")
     await site.bus.erase("people", "ada")  # An erase creates the audit trail of a plain cluster.
@@ -222,7 +218,6 @@ async def test_a_restore_with_gaps_is_audited(site, tmp_path):
     assert b"t[0] offsets 0 to 3" in last
 
 
-@pytest.mark.slow
 async def test_a_script_fills_a_location_without_a_marker_only_on_request(site, tmp_path):
     shutil.rmtree(tmp_path / "archive")
     assert "add --yes" in (await site.run("archive repair --from backup", 2)).stderr
@@ -232,13 +227,11 @@ async def test_a_script_fills_a_location_without_a_marker_only_on_request(site, 
     assert "no damage in the 9 archived records" in (await site.run("archive repair --from backup")).stdout
 
 
-@pytest.mark.slow
 async def test_a_mistyped_folder_does_not_hide_unknown_objects(site):
     shutil.copy(site.file, site.file.with_name("000000000099.chunks"))
     assert "99.chunks" in (await site.run("archive unknown ./archive")).stderr
 
 
-@pytest.mark.slow
 async def test_previews_of_seeks_and_retention_work_at_a_gap(site):
     flip(site.file)
     assert "this deletes up to" in (await site.run("topic update t --retention 30d", 2)).stderr
@@ -250,7 +243,6 @@ async def test_previews_of_seeks_and_retention_work_at_a_gap(site):
     assert "deletes 5 records" in (await site.run("topic update t --retention 1ms", 2)).stderr
 
 
-@pytest.mark.slow
 async def test_a_route_seeks_in_one_partition(site):
     await site.bus.create_topic("two", partitions=2)
     await site.bus.publish_many("two", [b"x"] * 20, [b"%d" % number for number in range(20)])
@@ -269,7 +261,6 @@ async def archive_one_record(bus, folder):
     return next(folder.rglob("*.chunks"))
 
 
-@pytest.mark.slow
 async def test_every_leader_knows_the_damage_that_a_follower_has_met(tmp_path):
     async with (
         three(tmp_path, maintenance={"interval_ms": 200}) as (brokers, _),
@@ -287,7 +278,6 @@ async def test_every_leader_knows_the_damage_that_a_follower_has_met(tmp_path):
         assert (await bus.archive_status()).damaged_objects == 1
 
 
-@pytest.mark.slow
 async def test_data_of_release_0_5_can_be_repaired_and_restored_with_a_gap(tmp_path):
     cluster = LocalCluster(tmp_path, size=1, settings={"HOLDFAST_MAINTENANCE_INTERVAL_MS": "200"})
     broker, backup = cluster.brokers["n1"], tmp_path / "backup"

@@ -12,7 +12,7 @@ from tests.support.archiving_broker import KEY, SECRET, files, holds_key
 from tests.support.upgrading import restart, wait_level
 from tests.support.waiting import eventually_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("starts brokers with settings of its own")]
+pytestmark = pytest.mark.not_with_secure("starts brokers with settings of its own")
 
 
 def values_at(broker):

@@ -23,8 +23,6 @@ from holdfast.cli.run import run
 from holdfast.errors import InvalidArgumentError, UnknownTopicError
 from holdfast.headers import EVENT_EMPTY
 
-pytestmark = pytest.mark.slow
-
 
 @dataclass
 class Order:

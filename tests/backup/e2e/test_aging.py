@@ -22,8 +22,6 @@ from tests.support.seeds import SEED
 
 from .kit import MIB, now, purged, restored, running, take
 
-pytestmark = pytest.mark.slow
-
 FAULTS = ["log", "tables", "point", "point and its files", "oldest files", "interruption"]
 
 

@@ -86,7 +86,6 @@ async def test_every_state_on_the_way_comes_back(tmp_path: Path) -> None:
         assert restored_state(tmp_path / f"at{index}") == states[index]
 
 
-@pytest.mark.slow
 async def test_a_restore_knows_the_leaderships_after_its_base(tmp_path: Path) -> None:
     for number in range(2):
         async with running(tmp_path / "live") as (broker, bus):
@@ -194,7 +193,6 @@ async def test_a_time_is_restored_to_the_entry(tmp_path: Path) -> None:
     assert not (tmp_path / "none").exists()
 
 
-@pytest.mark.slow
 async def test_a_run_copies_no_tables_after_more_entries_than_brokers_keep_for_peers(tmp_path: Path) -> None:
     async with running(tmp_path / "live", quota_bytes=64 * MIB) as (_, bus):
         await bus.create_topic("t")
@@ -204,7 +202,6 @@ async def test_a_run_copies_no_tables_after_more_entries_than_brokers_keep_for_p
         assert not (await bus.backup(tmp_path / "backup")).tables
 
 
-@pytest.mark.slow
 async def test_a_log_that_does_not_reach_back_gives_a_point_of_its_own(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(Taking, "_report_stored", AsyncMock())
     backup = tmp_path / "backup"
@@ -228,7 +225,6 @@ async def test_a_log_that_does_not_reach_back_gives_a_point_of_its_own(tmp_path:
         restore(backup, tmp_path / "none", index=gap)
 
 
-@pytest.mark.slow
 async def test_backups_taken_under_load_are_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Retention and deletions take entries away while they are copied, and others come in."""
     monkeypatch.setattr("holdfast.rpc.features.backup.service._LOG_BYTES", 20_000)

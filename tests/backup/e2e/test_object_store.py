@@ -49,7 +49,6 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         server.stop()
 
 
-@pytest.mark.slow
 def test_s3_refuses_the_later_of_two_writers(bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
     target = open_target(f"{bucket}/archive")
     assert [target.create("x", data) for data in (b"first", b"second")] == [True, False]
@@ -59,7 +58,6 @@ def test_s3_refuses_the_later_of_two_writers(bucket: str, monkeypatch: pytest.Mo
     assert (target.read("x"), target.sizes()) == (b"first", {"x": 5})
 
 
-@pytest.mark.slow
 async def test_a_backup_in_an_object_store_comes_back(tmp_path: Path, bucket: str) -> None:
     place = f"{bucket}/bus/daily"
     async with Broker(make(listen="127.0.0.1:0", data_dir=tmp_path / "live")) as broker:
@@ -90,7 +88,6 @@ def test_a_url_that_names_no_store_is_refused() -> None:
         verify("sftp://host/x")
 
 
-@pytest.mark.slow
 async def test_a_folder_of_a_web_console_is_empty_and_other_objects_are_refused(
     tmp_path: Path, bucket: str
 ) -> None:

@@ -95,7 +95,6 @@ async def test_the_root_of_a_volume_takes_a_backup(bus, tmp_path):
     assert verify(tmp_path / "volume").problems == ()
 
 
-@pytest.mark.slow
 async def test_verify_names_any_damaged_file_and_the_next_backup_replaces_it(bus, tmp_path, capsys):
     await bus.publish("t", b"2")
     await bus.backup(tmp_path / "backup")

@@ -37,7 +37,6 @@ asyncio.run(main())
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the released program is given no certificate")
 @pytest.mark.usefixtures("released_tree")
 def test_released_readers_end_with_an_error_and_publishers_go_on(tmp_path):

@@ -19,8 +19,6 @@ from tests.support.waiting import eventually
 
 from .kit import now, purged, restored, running, take
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("tebibytes", [0.7, 16, 1000])
 async def test_a_backup_of_any_size_is_restored(tmp_path, tebibytes):

@@ -22,8 +22,6 @@ from holdfast.storage import journal
 
 from .kit import now, purged, restored, running, take
 
-pytestmark = pytest.mark.slow
-
 KEEP_US = 86_400_000_000
 
 

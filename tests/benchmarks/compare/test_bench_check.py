@@ -41,7 +41,6 @@ def test_an_unknown_commit_is_no_verdict(capsys):
     assert "no-such-commit" in capsys.readouterr().err
 
 
-@pytest.mark.slow
 def test_the_release_runs_its_own_client_with_the_workloads_of_this_checkout(tmp_path):
     tree = released.source(released.LAST_RELEASE)
     program = (

@@ -24,7 +24,6 @@ print(json.dumps({"event": "result"} | found), flush=True)
 """
 
 
-@pytest.mark.slow
 async def test_the_records_of_all_processes_count(
     here: GroupContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -38,7 +37,6 @@ async def test_the_records_of_all_processes_count(
     assert here.events == ["begin", "end"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("program", "reason"),
     [

@@ -68,7 +68,6 @@ class Said:
 RESULT = {"event": "result", "figures": {"p50": 1.0}, "seconds": 1.0, "cpu_seconds": 1.0}
 
 
-@pytest.mark.slow
 async def test_a_workload_that_hangs_is_given_up_and_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -107,7 +107,6 @@ async def test_group_and_mixed(here: GroupContext) -> None:
     assert (await here.run("mixed"))["records"] == len(here.topics["mixed"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "rate", "left"), [("latency-1000", 1000.0, 1000.0), ("latency-half", 10_000.0, 5000.0)]
 )
@@ -119,7 +118,6 @@ async def test_delivery_latency(here: GroupContext, name: str, rate: float, left
     assert len(here.topics[name]) > figures["records"]  # and the probes
 
 
-@pytest.mark.slow
 async def test_failover_asks_for_kills_and_restarts(here: GroupContext) -> None:
     here_and_now = json.dumps({"began": 0.0, "gone": 0.0})
     figures = await here.run("failover", f"{here_and_now}\n{{}}\n" * 2, times=2)
@@ -134,7 +132,6 @@ async def test_failover_ends_with_the_node_that_does_not_come_back(here: GroupCo
     assert len(figures["samples"]) == 1
 
 
-@pytest.mark.slow
 async def test_failover_ends_when_there_is_nobody_to_kill(here: GroupContext) -> None:
     killed, ended = json.dumps({"began": 0.0, "gone": 0.0}), '{"ended": 1}'
     figures = await here.run("failover", f"{killed}\n{{}}\n{ended}\n", times=5)

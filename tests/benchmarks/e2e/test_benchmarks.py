@@ -23,7 +23,6 @@ PARTS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.release(but=["compare"])
 @pytest.mark.not_with_secure("benchmarks choose their own security")
 @pytest.mark.parametrize("name", BENCHMARKS)

@@ -323,7 +323,6 @@ async def test_address_that_is_not_ours(tmp_path: Path) -> None:
 # -- a full disk -----------------------------------------------------------------
 
 
-@pytest.mark.slow
 async def test_full_storage_refuses_publishes_and_nothing_else(tmp_path: Path) -> None:
     async with single(tmp_path, quota_bytes=64 * MIB) as (_, client):
         await client.publish(b"first")
@@ -403,7 +402,6 @@ async def throw(address: str, seed: int) -> None:
             writer.close()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_random_bytes_on_both_ports(seed: int, tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):

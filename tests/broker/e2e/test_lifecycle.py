@@ -93,7 +93,6 @@ async def test_losing_the_leader_loses_nothing(tmp_path: Path) -> None:
         await client.check()
 
 
-@pytest.mark.slow
 async def test_a_follower_alone_is_not_ready(tmp_path: Path) -> None:
     members = "n1=127.0.0.1:1/2,n2=127.0.0.1:3/4,n3=127.0.0.1:5/6"
     settings = make(members=members, listen="127.0.0.1:0", peer_listen="127.0.0.1:0", data_dir=tmp_path)
@@ -218,7 +217,6 @@ run(load(env={}, overrides=dict(arg.split("=", 1) for arg in sys.argv[1:])))
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
 def test_process_says_when_it_is_ready_and_stops_on_a_signal(signum: int, tmp_path: Path) -> None:
     command = [sys.executable, "-c", SERVE, "listen=127.0.0.1:0", f"data_dir={tmp_path}", "log.format=json"]
@@ -281,7 +279,6 @@ async def test_telemetry_shows_what_members_do(tmp_path: Path) -> None:
     assert lines["holdfast_settle_acks_total"] == "1.0"
 
 
-@pytest.mark.slow
 async def test_a_leader_that_stops_hands_over_without_waiting_for_its_streams(tmp_path, monkeypatch):
     async with three(tmp_path) as (brokers, _):
         (leader,) = [each for each in brokers if each.engine.status().role == "leader"]

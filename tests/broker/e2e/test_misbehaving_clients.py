@@ -84,7 +84,6 @@ async def test_readers_that_read_nothing_do_not_hold_up_others(tmp_path: Path) -
         await asyncio.gather(*begun, return_exceptions=True)
 
 
-@pytest.mark.slow
 async def test_more_following_readers_than_the_store_has_slots(tmp_path: Path) -> None:
     """A reader that waits holds no read transaction."""
     async with single(tmp_path) as (_, client):

@@ -16,7 +16,6 @@ _FEW = ["sh", "-c", 'ulimit -n 120; exec "$@"', "sh"]
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_more_clients_than_descriptors_stop_no_broker(tmp_path: Path) -> None:
     cluster = LocalCluster(tmp_path)

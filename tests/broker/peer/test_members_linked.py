@@ -45,7 +45,6 @@ def node(closing: ExitStack, name: str, port: int, host: Host) -> Node:
     return found
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("knows", ["a", "b"])
 def test_a_link_needs_only_one_broker_to_know_the_others_address(closing: ExitStack, knows: str) -> None:
     ports = dict(zip("ab", free_ports(2), strict=True))

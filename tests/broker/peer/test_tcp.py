@@ -34,7 +34,6 @@ def pair() -> Iterator[tuple[Node, Node]]:
     b.transport.close()
 
 
-@pytest.mark.slow
 def test_both_sides_learn_of_the_link_and_frames_keep_their_order(pair: tuple[Node, Node]) -> None:
     a, b = pair
     assert a.seen == [PeerConnected("b", "client-of-b")]
@@ -50,7 +49,6 @@ def test_both_sides_learn_of_the_link_and_frames_keep_their_order(pair: tuple[No
     assert a.transport.backlog("b") == b.transport.backlog("a") == 0
 
 
-@pytest.mark.slow
 def test_frames_arrive_whatever_their_size(pair: tuple[Node, Node]) -> None:
     """TLS cuts them into records of 16 KiB; none may be left lying when the socket is silent."""
     a, b = pair
@@ -205,7 +203,6 @@ class Short:
         return getattr(self._stock, name)
 
 
-@pytest.mark.slow
 def test_a_peer_is_let_in_once_there_is_a_descriptor_for_it(caplog: pytest.LogCaptureFixture) -> None:
     ports = dict(zip("ab", free_ports(2), strict=True))
     b = Node("b", ports)

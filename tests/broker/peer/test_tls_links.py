@@ -148,7 +148,6 @@ def test_a_bad_certificate_is_refused_and_both_sides_say_so_once(
     assert len(said) <= 4
 
 
-@pytest.mark.slow
 def test_an_unfinished_handshake_is_closed(start: Callable[..., Node], issue: Issue, tmp_path: Path) -> None:
     b = start("b", issue("b"))
     with ExitStack() as closing:

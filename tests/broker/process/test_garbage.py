@@ -3,8 +3,6 @@
 import gc
 import weakref
 
-import pytest
-
 from holdfast.rpc.process.garbage import Collector
 
 
@@ -13,7 +11,6 @@ class Cycle:
         self.itself = self
 
 
-@pytest.mark.slow
 def test_all_objects_are_collected_within_an_announced_pause_when_they_have_grown() -> None:
     blocks, pauses = [1_000_000], []
     collector = Collector(lambda *pause: pauses.append(pause), 0.0, lambda: blocks[0])

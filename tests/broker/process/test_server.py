@@ -41,7 +41,6 @@ async def test_an_urgent_call_does_not_wait_behind_others() -> None:
     assert served.index(b"status") < _OTHERS / 2
 
 
-@pytest.mark.slow
 async def test_polls_and_publishes_do_not_starve_each_other() -> None:
     """A flood of each kind waits for the server, and each kind is served while the other still waits."""
     served: list[bytes] = []

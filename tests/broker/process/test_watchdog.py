@@ -3,8 +3,6 @@
 import logging
 import threading
 
-import pytest
-
 from holdfast.rpc import settings
 from holdfast.rpc.process import watchdog
 from holdfast.rpc.process.watchdog import INTERVAL_S, Watchdog, WatchedThread
@@ -66,7 +64,6 @@ def test_long_work_in_slow_turns_is_not_stuck(monkeypatch):
     assert not rig.changes
 
 
-@pytest.mark.slow
 def test_the_watchdog_acts_although_the_log_is_blocked(monkeypatch):
     rig = Rig(monkeypatch, exit_ms=70_000)
     handler = logging.Handler()

@@ -24,7 +24,7 @@ from tests.support.brokers import leader_first, single, three
 from tests.support.secure_clients import secured, secured_follower
 from tests.support.upgrading import restart, wait_level
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("chooses the security itself")]
+pytestmark = pytest.mark.not_with_secure("chooses the security itself")
 
 
 async def test_every_broker_lists_the_changes_with_the_callers_address(tmp_path):

@@ -315,7 +315,6 @@ def long_history(publishes: int, readers: int) -> History:
     return History(events)
 
 
-@pytest.mark.slow
 def test_the_work_grows_no_faster_than_the_history() -> None:
     lines = []
     for history in (long_history(400, 3), long_history(8_000, 3)):

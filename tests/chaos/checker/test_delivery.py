@@ -142,7 +142,6 @@ def long_history(records: int, ordering: str) -> History:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", ["key", "partition", "none"])
 def test_the_checker_is_fast_enough_for_long_histories(ordering: str) -> None:
     """Far from the true figures (about 2 s each), so that a busy machine does not fail it."""

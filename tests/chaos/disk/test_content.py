@@ -106,7 +106,6 @@ _STEPS = st.lists(
 )
 
 
-@pytest.mark.slow
 @given(steps=_STEPS, seed=st.integers(0, 99), keep=st.sampled_from([0.0, 0.3, 0.7, 1.0]))
 def test_each_page_is_one_of_its_versions_since_it_was_durable(
     tmp_path_factory: pytest.TempPathFactory, steps: list[Step], seed: int, keep: float

@@ -9,7 +9,7 @@ from holdfast.chaos.drills.cold_data import ColdData
 from holdfast.chaos.drills.stage import perform
 from holdfast.chaos.drills.target import LocalTarget
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture

@@ -19,7 +19,6 @@ _LINE = (
 )
 
 
-@pytest.mark.slow
 def test_members_of_every_kind_keep_the_guarantees(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,7 +18,6 @@ pytestmark = pytest.mark.timeout(180)
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_leader_kill(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["leader-kill", "--report-dir", str(tmp_path)]) == 0
     (line,) = capsys.readouterr().out.splitlines()
@@ -28,7 +27,6 @@ def test_leader_kill(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_history_that_lacks_a_record_is_not_passed(tmp_path: Path) -> None:
     drill = LeaderKill()
     outcome = await perform(drill, LocalTarget(tmp_path, drill.size), tmp_path, lambda _: None)

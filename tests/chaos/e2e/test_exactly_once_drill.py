@@ -27,7 +27,6 @@ _LINE = (
 
 
 @pytest.mark.release(but=["exactly-once"])
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["exactly-once", "exactly-once-postgres"])
 def test_every_effect_happens_exactly_once(
     name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch

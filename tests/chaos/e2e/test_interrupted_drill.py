@@ -129,7 +129,6 @@ def test_a_background_process_unwinds_on_sigterm() -> None:
         assert process.communicate(timeout=_SECONDS)[0] == b"left\nunwound\n"
 
 
-@pytest.mark.slow
 def test_a_killed_drill_takes_brokers_and_disks_along(tmp_path: Path) -> None:
     with drill(DISKS, tmp_path) as process:
         process.kill()

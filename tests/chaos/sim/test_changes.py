@@ -33,7 +33,6 @@ def members(run: Run) -> str:
     return " ".join(sorted(run.cluster.configuration.voters))
 
 
-@pytest.mark.slow
 def test_an_operator_adds_removes_and_replaces_brokers() -> None:
     run = finished(
         2,
@@ -49,7 +48,6 @@ def test_an_operator_adds_removes_and_replaces_brokers() -> None:
     assert [node_id for node_id, _ in run._removed]
 
 
-@pytest.mark.slow
 def test_brokers_are_upgraded_one_by_one_and_one_goes_back_meanwhile() -> None:
     run = finished(
         1,

@@ -72,7 +72,6 @@ def test_they_arrive_again_as_they_were_sent(came: Came) -> None:
     sim.check_nothing_lost()
 
 
-@pytest.mark.slow
 def test_plans_go_both_ways(came: Came) -> None:
     plan = next(plan for plan in map(make_plan, range(1, 100)) if SETTINGS[plan.settings].apart_bytes < 1000)
     assert not run(plan).violations
@@ -80,7 +79,6 @@ def test_plans_go_both_ways(came: Came) -> None:
     assert came.whole > 10
 
 
-@pytest.mark.slow
 def test_the_path_of_large_appends_does_not_change_the_trace() -> None:
     """A run is the same to the event whichever way its appends go."""
     plan = next(plan for plan in map(make_plan, range(1, 100)) if SETTINGS[plan.settings].apart_bytes < 1000)

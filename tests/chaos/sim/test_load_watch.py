@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-import pytest
-
 from holdfast.chaos.sim.fault import Fault
 from holdfast.chaos.sim.floods import NARROW_BYTES
 from holdfast.chaos.sim.plan import Plan
@@ -34,7 +32,6 @@ def most_waiting(plan: Plan) -> int:
     return most
 
 
-@pytest.mark.slow
 def test_a_flood_fills_brokers_up_to_their_bound() -> None:
     assert most_waiting(PLAN) > NARROW_BYTES * 3 / 4
 

@@ -132,7 +132,6 @@ def test_some_plans_have_an_order_and_earlier_draws_do_not_change() -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.parametrize("share", [0.5, 1.0])
 def test_a_run_in_a_drawn_order_is_deterministic(share: float) -> None:
     plan = replace(make_plan(2, kinds=("crash", "isolate"), nodes=3, settings=1), order=Order(share))

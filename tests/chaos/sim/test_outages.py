@@ -73,7 +73,6 @@ def test_a_loss_interrupts_a_change_of_the_voters(loss):
     assert run.cluster.configuration.voters == {"n1", "n3", "n4"}
 
 
-@pytest.mark.slow
 def test_a_guest_uses_a_new_feature_after_the_upgrade():
     run = finished(level=FIRST, spares=0, guests=("cuts",))
     assert any(isinstance(event, MergedRead) for event in run.history.events)

@@ -160,7 +160,6 @@ def test_plans_are_kept_for_every_planted_bug() -> None:
     assert set(FOUND) == set(SABOTAGES)
 
 
-@pytest.mark.slow
 @pytest.mark.release(but=["hold_until_durable", "dedup_off", "acks_in_memory", "queue_opens_on_nack"])
 @pytest.mark.parametrize("name", SABOTAGES)
 def test_a_planted_bug_is_found_and_nothing_else(name: str) -> None:

@@ -230,7 +230,6 @@ def _history(seed: int, seconds: float = 6.0) -> tuple[list[bytes], History]:
     return [msgspec.json.encode(event) for event in history.events], history
 
 
-@pytest.mark.slow
 def test_one_seed_gives_one_history() -> None:
     first, history = _history(5)
     second, _ = _history(5)

@@ -30,7 +30,6 @@ def _lines(done: subprocess.CompletedProcess[str]) -> list[Any]:
 # -- topics ----------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_a_topic_is_created_described_changed_and_deleted(holdfast: Holdfast) -> None:
     made = _json(holdfast("topic", "create", "life", "-p", "3", "--retention", "7d", "--json"))
     assert made["partitions"] == 3
@@ -56,7 +55,6 @@ def test_a_topic_is_created_described_changed_and_deleted(holdfast: Holdfast) ->
     holdfast("topic", "describe", "life", status=1)
 
 
-@pytest.mark.slow
 def test_deleting_a_topic_names_the_groups_that_use_it(holdfast: Holdfast, endpoint: str) -> None:
     with connect_sync(endpoint) as bus:
         for topic in ("wanted", "wanted.dead"):
@@ -97,7 +95,6 @@ def test_arguments_are_published_and_replayed(holdfast: Holdfast) -> None:
     assert rows[2][1] == "2013-07-04T12:00:00Z"
 
 
-@pytest.mark.slow
 def test_replay_takes_offsets_times_and_limits(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "days")
     rows = "".join(f'{{"n": {n}, "at": "2013-07-0{n}T00:00:00Z"}}\n' for n in range(1, 6))
@@ -116,7 +113,6 @@ def test_replay_takes_offsets_times_and_limits(holdfast: Holdfast) -> None:
     assert numbers("--time-basis", "append", "--from", "-1h") == [1, 2, 3, 4, 5]
 
 
-@pytest.mark.slow
 def test_lines_are_published_from_a_pipe(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "piped")
     assert _json(holdfast("publish", "piped", "-", "--json", stdin="a\n\nb\n"))["published"] == 2
@@ -124,7 +120,6 @@ def test_lines_are_published_from_a_pipe(holdfast: Holdfast) -> None:
     assert [row["value"] for row in _lines(holdfast("replay", "piped", "--json"))] == ["a", "b", "c"]
 
 
-@pytest.mark.slow
 def test_a_csv_file_is_published_by_key(holdfast: Holdfast, tmp_path: Path) -> None:
     holdfast("topic", "create", "flights", "-p", "4")
     (tmp_path / "flights.csv").write_text(
@@ -140,7 +135,6 @@ def test_a_csv_file_is_published_by_key(holdfast: Holdfast, tmp_path: Path) -> N
     assert json.loads(rows[0]["value"])["tail"] == rows[0]["key"]
 
 
-@pytest.mark.slow
 def test_idempotency_keys(holdfast: Holdfast, tmp_path: Path) -> None:
     assert (
         "--idempotency-ttl"
@@ -163,7 +157,6 @@ def test_idempotency_keys(holdfast: Holdfast, tmp_path: Path) -> None:
     assert "bad.ndjson line 2: field 'order' is empty" in error
 
 
-@pytest.mark.slow
 def test_after_a_refused_record_the_rest_is_published_without_loss_or_repeat(
     holdfast: Holdfast, tmp_path: Path
 ) -> None:
@@ -186,7 +179,6 @@ def test_after_a_refused_record_the_rest_is_published_without_loss_or_repeat(
     assert sorted(found) == list(range(1, 3001))
 
 
-@pytest.mark.slow
 def test_a_topic_is_exported_and_imported_as_it_was(holdfast: Holdfast, endpoint: str) -> None:
     for topic in ("old", "new", "small"):
         holdfast("topic", "create", topic, "-p", "1" if topic == "small" else "3")
@@ -218,7 +210,6 @@ def test_a_topic_is_exported_and_imported_as_it_was(holdfast: Holdfast, endpoint
     assert "already exists" in holdfast("export", "old", "--file", "old.ndjson.gz", status=1).stderr
 
 
-@pytest.mark.slow
 def test_narrower_limits_ask_before_they_delete(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "narrow", "-p", "2")
     holdfast("topic", "update", "narrow", "--retention", "1ms")  # it is empty
@@ -232,7 +223,6 @@ def test_narrower_limits_ask_before_they_delete(holdfast: Holdfast, endpoint: st
     holdfast("topic", "update", "narrow", "--retention", "1ms", "--yes")
 
 
-@pytest.mark.slow
 def test_a_group_goes_on_where_it_stopped(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "work")
     holdfast("publish", "work", "a", "b", "c")
@@ -242,7 +232,6 @@ def test_a_group_goes_on_where_it_stopped(holdfast: Holdfast) -> None:
     assert [row["value"] for row in rest] == ["c"]
 
 
-@pytest.mark.slow
 def test_values_that_are_no_text_survive(holdfast: Holdfast, tmp_path: Path) -> None:
     holdfast("topic", "create", "bytes")
     (tmp_path / "x.txt").write_bytes(b"\xff\x00\x1b[31m\n")
@@ -253,7 +242,6 @@ def test_values_that_are_no_text_survive(holdfast: Holdfast, tmp_path: Path) -> 
     assert "\\xff" in shown
 
 
-@pytest.mark.slow
 def test_follow_prints_new_records_and_stops_at_the_limit(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "news")
     command = [sys.executable, "-m", "holdfast.cli", "replay", "news", "--follow", "--limit", "2", "--json"]
@@ -266,7 +254,6 @@ def test_follow_prints_new_records_and_stops_at_the_limit(holdfast: Holdfast, en
         assert follower.wait(30) == 0
 
 
-@pytest.mark.slow
 def test_a_reader_that_leaves_is_no_error(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "long")
     holdfast("publish", "long", stdin="".join(f"{n}\n" for n in range(20_000)))
@@ -283,7 +270,6 @@ def test_a_reader_that_leaves_is_no_error(holdfast: Holdfast, endpoint: str) -> 
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["publish closed value", "publish closed", "replay closed"])
 def test_commands_succeed_with_closed_standard_streams(
     holdfast: Holdfast, endpoint: str, command: str
@@ -303,7 +289,6 @@ def test_commands_succeed_with_closed_standard_streams(
 # -- the cluster -------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_cluster_status_and_digest(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "digested", "--if-not-exists")
     status = _json(holdfast("cluster", "status", "--json"))
@@ -318,7 +303,6 @@ def test_cluster_status_and_digest(holdfast: Holdfast) -> None:
 # -- errors ------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "status", "message"),
     [
@@ -363,14 +347,12 @@ def test_errors_as_json(holdfast: Holdfast) -> None:
     assert error["retriable"] is False
 
 
-@pytest.mark.slow
 def test_a_port_in_use_is_named(holdfast: Holdfast, endpoint: str) -> None:
     error = holdfast("serve", "--listen", endpoint, "--data-dir", "other", status=1).stderr
     assert endpoint.rpartition(":")[2] in error
     assert "PORT_IN_USE" in error
 
 
-@pytest.mark.slow
 def test_help_and_version_need_no_broker_and_little_time(holdfast: Holdfast) -> None:
     assert holdfast("--version").stdout.startswith("holdfast ")
     for command in ("serve", "up", "publish", "consume", "replay"):
@@ -390,7 +372,6 @@ def test_help_and_version_need_no_broker_and_little_time(holdfast: Holdfast) -> 
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.not_with_secure("`holdfast up` starts plain brokers; test_up_secure.py has the others")
 def test_up_and_down(holdfast: Holdfast, tmp_path: Path) -> None:
     port = str(_free_block())
@@ -427,7 +408,6 @@ def test_up_and_down(holdfast: Holdfast, tmp_path: Path) -> None:
     assert "no broker was running" in holdfast("down").stdout
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("`holdfast up` starts plain brokers; test_up_secure.py has the others")
 def test_up_is_all_or_nothing(holdfast: Holdfast) -> None:
     port = _free_block()
@@ -456,7 +436,6 @@ def _free_block() -> int:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_dead_letters_are_listed_redriven_and_discarded(holdfast: Holdfast, endpoint: str) -> None:
     for topic in ("source", "given-up"):
         holdfast("topic", "create", topic)

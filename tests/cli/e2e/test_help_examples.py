@@ -11,7 +11,6 @@ from holdfast.cli.run import command_tree
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_examples_do_what_they_show(alone, tmp_path):
     def follow(name, *more):
         command, _ = resolve(command_tree(), name.split())

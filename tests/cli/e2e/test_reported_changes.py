@@ -62,7 +62,6 @@ def test_change_topic_changes_only_the_named_settings(bus, name):
     assert settings_of(bus.change_topic(name, **{name: SETTINGS[name]})) == SETTINGS
 
 
-@pytest.mark.slow
 async def test_changes_at_the_same_time_do_not_undo_each_other(endpoint):
     async with holdfast.connect(endpoint) as client:
         await client.create_topic("raced", priority="bulk")
@@ -79,7 +78,6 @@ def test_update_topic_warns_only_of_settings_that_it_clears_implicitly(bus, capl
     assert "cleared retention_ms=5000, priority='critical', because" in warning
 
 
-@pytest.mark.slow
 def test_the_error_about_idempotency_keys_recommends_change_topic(bus):
     bus.create_topic("keyless")
     with pytest.raises(FailedPreconditionError, match=r"change_topic\('keyless', idempotency_ttl="):
@@ -210,7 +208,6 @@ def test_an_import_from_a_pipe_publishes_everything_or_nothing(bus, command, exp
     assert list(values.values()) == [[b"1", b"2"]] * len(KEYS)
 
 
-@pytest.mark.slow
 def test_an_export_names_redriven_copies_and_delayed_records(bus, command, tmp_path):
     for topic in ("sales", "sales.dead"):
         bus.create_topic(topic)

@@ -37,7 +37,6 @@ def test_advice_for_staging_leaves_production_alone(endpoint, holdfast, tmp_path
                 assert bus.topic("audit").retention_ms == days * DAY_MS
 
 
-@pytest.mark.slow
 def test_each_command_in_a_workers_log_names_the_cluster(endpoint, caplog):
     caplog.set_level("INFO", "holdfast")
     with connect_sync(endpoint) as bus:

@@ -288,7 +288,6 @@ def test_a_send_that_the_client_refuses_is_logged_before_any_flush(cluster, capl
             bus.flush()
 
 
-@pytest.mark.slow
 def test_a_record_that_found_the_buffer_full_is_sent_without_another_call(cluster, monkeypatch):
     send, refusals = holdfast.Client.send, [holdfast.errors.OverloadedError("the buffer is full")]
 

@@ -12,8 +12,6 @@ from holdfast.errors import UnknownTopicError
 from holdfast.testing import embedded_sync
 from tests.support.waiting import eventually_sync
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def broker():

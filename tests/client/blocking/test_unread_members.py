@@ -3,13 +3,10 @@
 import asyncio
 from contextlib import suppress
 
-import pytest
-
 import holdfast
 from holdfast.testing import embedded_broker
 
 
-@pytest.mark.slow
 async def test_the_member_of_the_earlier_loop_leaves():
     def program(address, records):
         with holdfast.connect_sync(address, context="") as bus:

@@ -158,7 +158,6 @@ async def test_trace_context_travels_in_headers() -> None:
         assert third.headers == ()
 
 
-@pytest.mark.slow
 def test_the_leader_is_killed_under_publishers_and_consumers(tmp_path: Path) -> None:
     """Three processes; everything acknowledged is there once, in order, and delivered."""
     total, per_key = 6000, 20

@@ -45,7 +45,6 @@ def stored(endpoint: str, topic: str) -> list[bytes]:
 # -- the end of a program ---------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_sent_records_arrive_when_a_program_exits_without_closing(program: Program, endpoint: str) -> None:
     done = program("""
 bus = holdfast.connect_sync(A)
@@ -72,7 +71,6 @@ asyncio.run(main())
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_a_program_ends_soon_when_the_cluster_is_away(program: Program) -> None:
     done = program("""
 from holdfast.chaos.processes import LocalCluster
@@ -111,7 +109,6 @@ def fork():
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("state", ["open", "closed"])
 def test_forks_of_a_process_with_a_client_have_clients(program: Program, endpoint: str, state: str) -> None:
     topic = f"forked-{state}"
@@ -157,7 +154,6 @@ signal.alarm(60)
 """
 
 
-@pytest.mark.slow
 def test_a_fork_without_hooks_gets_the_cure_instead_of_a_hang(program: Program) -> None:
     done = program(f"""
 bus = holdfast.connect_sync(A)
@@ -175,7 +171,6 @@ os._exit(0)
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_a_lazy_client_delivers_at_the_exit_of_a_fork_without_hooks(program: Program, endpoint: str) -> None:
     done = program(f"""
 bus = holdfast.connect_sync(A, lazy=True)
@@ -188,7 +183,6 @@ for _ in range(900):
     assert len(stored(endpoint, "bare-fork")) == 900
 
 
-@pytest.mark.slow
 def test_a_process_pool_works_beside_an_open_client(program: Program) -> None:
     """A child reuses or unmaps the stacks of its parent's threads, and gRPC points into its poller's."""
     done = program(
@@ -219,7 +213,6 @@ asyncio.run(main())
     assert (done.stdout, done.stderr) == ("{0}\n", "")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("imports", ["holdfast.client, grpc", "grpc, holdfast.client"])
 @pytest.mark.not_with_secure("the other library's channel has no certificate")
 def test_forks_can_use_the_channel_of_another_library(program: Program, imports: str) -> None:
@@ -256,7 +249,6 @@ def status(child):
 """
 
 
-@pytest.mark.slow
 def test_a_fork_waits_for_a_busy_client(program: Program) -> None:
     done = program(f"""{FORK_AND_CALL}
 bus = holdfast.connect_sync(A)
@@ -266,7 +258,6 @@ print(status(fork()))
     assert (done.stdout, done.stderr) == ("0\n", "")
 
 
-@pytest.mark.slow
 def test_a_stream_that_begins_during_a_fork_does_not_block_the_client(program: Program) -> None:
     done = program(f"""{FORK_AND_CALL}
 from holdfast.client.process.forking import FORKS
@@ -289,7 +280,6 @@ print(status(fork()), bus.status().role)
     assert (done.stdout, done.stderr) == ("refused\n0 leader\n", "")
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the other library's channel has no certificate")
 def test_a_child_does_not_inherit_the_lock_of_a_shutdown(program: Program) -> None:
     """gRPC closes a socket after its poller has ended, and holds its lock until then."""
@@ -320,7 +310,6 @@ for _ in range(2):
     assert done.stdout == "0\n0\n", done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the threads of gRPC are found in /proc")
 def test_a_fork_waits_for_a_shutdown_that_begins_after_the_poller_has_ended(program: Program) -> None:
     """A thread of the core can hold the last reference to gRPC. Here a completion queue stands for it."""
@@ -342,7 +331,6 @@ print(grpc_core._threads(), status(child))
     assert (done.stdout, done.stderr) == ("set() 0\n", "")
 
 
-@pytest.mark.slow
 def test_a_fork_waits_only_briefly_for_a_channel_that_is_frozen(program: Program) -> None:
     done = program("""
 import gc, grpc
@@ -359,7 +347,6 @@ asyncio.run(main())
     assert "did not stop" not in done.stderr
 
 
-@pytest.mark.slow
 def test_forks_in_the_middle_of_a_replay_and_of_publishing(program: Program) -> None:
     done = program(f"""{FORK_AND_CALL}
 bus = holdfast.connect_sync(A)
@@ -377,7 +364,6 @@ print(set(map(status, children)), [next(records).offset for _ in range(299)] == 
     assert (done.stdout, done.stderr) == ("{0} True\n", "")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("client", ["None", "holdfast.connect_sync(A).close()", "holdfast.connect_sync(A)"])
 def test_a_fork_does_not_wait_for_the_channel_of_another_library(program: Program, client: str) -> None:
     done = program(f"""
@@ -397,7 +383,6 @@ asyncio.run(main())
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the threads of gRPC are found in /proc")
 @pytest.mark.parametrize("calling", [False, True])
 def test_with_an_old_grpcio_only_a_child_forked_during_a_call_is_refused(program: Program, calling) -> None:
@@ -447,7 +432,6 @@ asyncio.run(main())
     assert ("may crash the child" in done.stderr) == (not imports)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("switch", ["1", "0"])
 def test_the_patch_is_checked_unless_it_is_switched_off(program: Program, switch: str) -> None:
     done = program(
@@ -481,7 +465,6 @@ holdfast.cli.main()
     assert done.stdout == f"{verbosity}\n"
 
 
-@pytest.mark.slow
 def test_a_call_under_a_frozen_clock_names_the_clock(program: Program) -> None:
     done = program("""
 import time
@@ -495,7 +478,6 @@ with holdfast.connect_sync(A) as bus:
 # -- gevent -----------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("preload", [True, False])
 def test_greenlets_publish_side_by_side(program: Program, endpoint: str, preload: bool) -> None:
     steps = ["from gevent import monkey; monkey.patch_all()", "bus = holdfast.connect_sync(A, lazy=True)"]
@@ -526,7 +508,6 @@ bus.send("{topic}", b"z")
 # -- a client for each call -------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["threaded", "asyncio.run"])
 def test_a_client_for_each_call_leaves_nothing_behind(program: Program, kind: str) -> None:
     """Not even garbage: gRPC would see the event loops of all clients so far, and keep them."""
@@ -555,7 +536,6 @@ for _ in range(20):
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(ctypes.CDLL(None), "mallinfo2"), reason="glibc counts the native memory")
 def test_cancelled_calls_leak_no_native_memory(program: Program) -> None:
     done = program("""
@@ -585,7 +565,6 @@ asyncio.run(main())
     assert int(done.stdout) < 500
 
 
-@pytest.mark.slow
 def test_without_fork_handlers_the_poller_needs_no_call_into_libc(program: Program, monkeypatch) -> None:
     monkeypatch.setenv("GRPC_ENABLE_FORK_SUPPORT", "0")
     done = program("""
@@ -596,7 +575,6 @@ holdfast.connect_sync(A).close()
     assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.mark.slow
 def test_short_event_loops_beside_a_synchronous_client_log_nothing(program: Program) -> None:
     done = program("""
 async def publish():

@@ -19,7 +19,6 @@ from holdfast.testing import embedded, embedded_broker_sync, embedded_sync
 pytestmark = pytest.mark.not_with_secure("the test broker has no certificates")
 
 
-@pytest.mark.slow
 def test_a_lazy_client_tries_again_and_keeps_nothing_of_a_failed_call():
     address = f"127.0.0.1:{free_ports(1)[0]}"
     bus = connect_sync(address, lazy=True, connect_timeout=1)
@@ -147,7 +146,6 @@ def test_it(holdfast_bus, again):
 """
 
 
-@pytest.mark.slow
 def test_the_fixtures_replace_the_brokers_of_the_environment(tmp_path):
     (tmp_path / "test_it.py").write_text(USERS_TEST)
     env = os.environ | {"HOLDFAST_CONTEXT": "production", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}

@@ -97,7 +97,6 @@ def test_a_published_payload_decodes_to_an_equal_value(payload: Any) -> None:
     assert type(decoded) is type(payload)
 
 
-@pytest.mark.slow
 @given(
     st.recursive(
         st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats(allow_nan=False) | st.text(),

@@ -80,7 +80,7 @@ number: int = good(b"1")
 """
 
 
-@pytest.mark.slow
+@pytest.mark.slow  # mypy takes long in a fresh clone, where it has no cache.
 def test_type_checkers_find_misspelt_arguments(tmp_path: Path) -> None:
     sample = tmp_path / "sample.py"
     sample.write_text(SAMPLE)

@@ -47,7 +47,6 @@ async def call(channel: grpc.aio.Channel, seconds: float) -> bytes:
     return answer
 
 
-@pytest.mark.slow
 async def test_a_broker_is_found_under_its_new_address(connect: Open, port: int) -> None:
     async with NameServer() as names:
         names.addresses = ["127.0.0.2"]  # nobody listens there

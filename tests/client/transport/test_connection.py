@@ -90,7 +90,6 @@ async def test_the_client_discovers_all_brokers_from_one_endpoint() -> None:
         assert isinstance(statuses[cluster.endpoints[0]], UnavailableError)
 
 
-@pytest.mark.slow
 async def test_an_idle_client_follows_changes_of_the_brokers() -> None:
     async with FakeCluster(3) as cluster:
         first, second, third = cluster.nodes

@@ -6,7 +6,6 @@ import pytest
 from holdfast.client.options import CHANNEL_OPTIONS
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("run", range(2))
 async def test_a_fast_start_does_not_widen_the_window(run):
     sent = 0

@@ -92,7 +92,6 @@ async def test_a_certificate_or_a_token_authenticates_the_caller(world: Certific
             await holdfast.connect(cluster.endpoints, ca=world.me / "ca.crt", token=tokens.make()).start()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 @pytest.mark.parametrize("is_listed", [True, False])
 async def test_a_certificate_that_lacks_its_intermediate_gets_the_cure(

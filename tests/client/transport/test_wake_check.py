@@ -4,8 +4,6 @@ import asyncio
 import time
 from contextlib import asynccontextmanager, suppress
 
-import pytest
-
 from holdfast import Client
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport import wake_check
@@ -41,7 +39,6 @@ async def router(target):
             await asyncio.gather(*tasks)
 
 
-@pytest.mark.slow
 async def test_a_connection_that_was_dropped_during_a_sleep_is_replaced(monkeypatch, caplog, client_count):
     monkeypatch.setattr(wake_check, "_TICK_SECONDS", 0.01)
     monkeypatch.setattr(wake_check, "_SLEEP_SECONDS", 600)

@@ -14,7 +14,7 @@ from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cli.run import run
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("the released programs are given no certificate")]
+pytestmark = pytest.mark.not_with_secure("the released programs are given no certificate")
 
 BATCHES = [["a=0", "b=1", "c=2", "a=3", "d=4"], ["b=5"], ["b=6", "e=7"], ["e=8"], ["e=9", "c=", "e=11"]]
 LEFT = [(3, "a=3"), (4, "d=4"), (6, "b=6"), (10, "c="), (11, "e=11")]

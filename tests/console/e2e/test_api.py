@@ -269,7 +269,6 @@ async def test_an_event_stream_resumes_without_gap_or_repeat(http, bus, topic):
     assert sorted(seen) == [f"{n}\n" for n in range(10)]
 
 
-@pytest.mark.slow
 async def test_an_event_stream_says_why_it_ends(http, bus, topic):
     async with http.stream("GET", f"/v1/topics/{topic}/records?follow=true") as response:
         lines = response.aiter_lines()
@@ -414,7 +413,6 @@ async def test_any_record_can_be_read_and_received_as_a_cloudevent(http, bus, to
     ]
 
 
-@pytest.mark.slow
 async def test_a_browser_cannot_run_a_value(http, bus, topic):
     headers = {"content-type": "text/javascript", "ce_subject": "a\r\nset-cookie: b"}
     ack = await bus.publish(topic, "alert(1)", headers=headers)

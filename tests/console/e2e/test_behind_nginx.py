@@ -21,7 +21,7 @@ from tests.support.secure import AUTHORITY
 from tests.support.secure_clients import secured
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.slow, needs_nginx, pytest.mark.not_with_secure("has brokers of its own")]
+pytestmark = [needs_nginx, pytest.mark.not_with_secure("has brokers of its own")]
 
 SETTINGS = (Path(__file__).parents[3] / "deploy/nginx/console.conf").read_text()
 LISTEN = """() => {

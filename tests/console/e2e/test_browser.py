@@ -14,7 +14,6 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.shop import STUCK_ERROR, STUCK_KEY, running_shop
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.timeout(600),
     pytest.mark.not_with_secure("the pages of a secure cluster have a test of their own"),
     pytest.mark.skipif(find_chromium() is None, reason="Chromium is missing: run scripts/chromium.sh"),

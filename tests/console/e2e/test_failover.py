@@ -10,7 +10,7 @@ import holdfast
 from holdfast.chaos.processes import LocalCluster
 from tests.support.console import next_event, ok, serve
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("a console takes tokens, not certificates")]
+pytestmark = pytest.mark.not_with_secure("a console takes tokens, not certificates")
 
 RECORDS = "/v1/topics/orders/records"
 COUNT = 40

@@ -15,7 +15,6 @@ import holdfast
 from holdfast.chaos.console import running_console
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(sys.platform != "linux", reason="limits the memory of another process"),
     pytest.mark.not_with_secure("the console has no certificate"),
 ]

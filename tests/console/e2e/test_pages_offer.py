@@ -11,7 +11,7 @@ from holdfast.rpc.node.caller import Port
 from tests.support.console import serve
 from tests.support.secure_clients import secured
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has certificates of its own")]
+pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
 #: Each page, with what only the administrator finds on it.
 OFFERS = {

@@ -21,7 +21,7 @@ from holdfast.web.server import listen
 from tests.support.console import ok, refusal, serve
 from tests.support.secure import AUTHORITY, tls
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("the console has no certificate")]
+pytestmark = pytest.mark.not_with_secure("the console has no certificate")
 
 HERE = Path(__file__).parent
 

@@ -13,7 +13,6 @@ from holdfast.chaos.console import running_console
 from holdfast.chaos.processes import LocalCluster
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.timeout(300),
     pytest.mark.not_with_secure("the pages of a secure cluster have a test of their own"),
     pytest.mark.skipif(find_chromium() is None, reason="Chromium is missing: run scripts/chromium.sh"),

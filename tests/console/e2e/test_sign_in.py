@@ -10,7 +10,7 @@ from holdfast.web import clients
 from tests.support.console import next_event, ok, refusal, serve
 from tests.support.secure_clients import secured
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has certificates of its own")]
+pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
 URL = "/v1/topics/orders/records"
 

@@ -22,7 +22,7 @@ from holdfast.outbox import PostgresOutbox
 from tests.support.shell import environment
 from tests.support.waiting import eventually_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.release, pytest.mark.not_with_secure("it makes its own cluster")]
+pytestmark = [pytest.mark.release, pytest.mark.not_with_secure("it makes its own cluster")]
 
 HERE = Path(__file__).parent
 WORKER = ("-m", "holdfast.cli", "run", "shop:bus")

@@ -25,7 +25,6 @@ async def offsets_handled(endpoints, group):
     return offsets
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("starts released brokers")
 async def test_an_old_copy_is_skipped_until_it_is_all_that_is_left_of_its_key(tmp_path):
     cluster = LocalCluster(tmp_path, size=1)

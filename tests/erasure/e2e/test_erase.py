@@ -126,7 +126,6 @@ async def test_an_erase_works_on_a_full_disk_and_through_plain_grpc(tmp_path, mo
     assert KEY not in caplog.text
 
 
-@pytest.mark.slow
 async def test_no_broker_serves_the_records_when_the_call_returns(tmp_path):
     async with three(tmp_path) as (brokers, clients), holdfast.connect(brokers[0].client_address) as bus:
         await bus.publish("t", SECRET, KEY)
@@ -144,7 +143,6 @@ async def test_no_broker_serves_the_records_when_the_call_returns(tmp_path):
         assert f"n{down + 1}" in (await bus.erase("t", "bob")).unconfirmed_brokers
 
 
-@pytest.mark.slow
 async def test_a_restore_to_any_index_erases_again(tmp_path):
     place = tmp_path / "backup"
     async with single(tmp_path / "data") as (broker, _), holdfast.connect(broker.client_address) as bus:
@@ -185,7 +183,6 @@ async def test_a_restore_to_any_index_erases_again(tmp_path):
         backup.restore(place, tmp_path / "refused")
 
 
-@pytest.mark.slow
 async def test_backups_go_on_across_a_vacuum(tmp_path):
     place, data = tmp_path / "backup", tmp_path / "data"
 
@@ -213,7 +210,6 @@ async def test_backups_go_on_across_a_vacuum(tmp_path):
     assert holding(tmp_path / "clean", SECRET) == [], "a backup into a new place has none"
 
 
-@pytest.mark.slow
 def test_the_commands_leave_no_byte_in_any_file(tmp_path):
     with LocalCluster(tmp_path / "cluster", size=1) as cluster:
         (broker,) = cluster.brokers.values()
@@ -250,7 +246,6 @@ async def test_a_copy_under_a_new_key_needs_its_own_call():
         assert (await bus.erase("cities", "London")).records == 1
 
 
-@pytest.mark.slow
 async def test_a_tombstone_and_a_schedule_keep_their_bytes_until_they_go(tmp_path):
     async def vacuumed(work):
         async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:

@@ -59,7 +59,6 @@ async def test_replays_routes_and_their_tools_yield_within_one_record(comparison
     assert 0 < max(comparisons) <= 2 * TURN_WORK
 
 
-@pytest.mark.slow
 async def test_all_groups_together_stay_within_the_budget(tmp_path, comparisons):
     async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
         await bus.create_topic("baskets", partitions=1)

@@ -44,7 +44,6 @@ def run_released(program, *arguments):
     ).stdout
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the released program is given no certificate")
 @pytest.mark.usefixtures("released_tree")
 def test_a_released_client_that_updates_a_group_keeps_its_filter_and_receives_only_matches(tmp_path):

@@ -21,7 +21,6 @@ async def fill(bus: holdfast.Client, count: int, partitions: int = 2) -> None:
     await bus.publish_many("t", [b"%d" % n for n in numbers], [f"k{n % 7}" for n in numbers])
 
 
-@pytest.mark.slow
 @settings(max_examples=20, deadline=None)
 @given(
     cuts=st.lists(st.one_of(st.none(), st.integers(0, 30)), max_size=4),
@@ -194,7 +193,6 @@ async def test_closing_the_client_closes_subscriptions() -> None:
             bus.subscribe("t", group="g")
 
 
-@pytest.mark.slow
 async def test_take_on_a_closed_subscription_yields_to_the_event_loop() -> None:
     """``while not done: await take()``: the task that would set ``done`` gets its turn."""
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:

@@ -122,7 +122,6 @@ async def test_only_unsettled_records_are_remembered():
     assert member.lease(second) is not None
 
 
-@pytest.mark.slow
 async def test_a_late_nack_in_a_blocking_client_makes_no_dead_letter_and_strands_no_record():
     retry = holdfast.Retry(attempts=2, initial=0.01)
     definition = holdfast.GroupDefinition(topics=["t"], ordering="partition", dead_letter="dead", retry=retry)

@@ -230,9 +230,7 @@ def run(seed, in_order):
 
 
 @pytest.mark.parametrize("in_order", [False, True])
-@pytest.mark.parametrize(
-    "seeds", [range(50), pytest.param(range(50, 400), marks=pytest.mark.slow)], ids=["few", "many"]
-)
+@pytest.mark.parametrize("seeds", [range(50), range(50, 400)], ids=["few", "many"])
 def test_no_record_is_skipped_and_none_is_stuck(seeds, in_order):
     for seed in seeds:
         print("seed", seed)

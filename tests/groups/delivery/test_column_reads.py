@@ -161,7 +161,6 @@ def merged(reader):
     return found
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_both_paths_give_the_same_records_and_stop_at_the_same_damage(seed, store, paths):
     rng, damage = random.Random(seed), DAMAGES[seed % len(DAMAGES)]
@@ -265,7 +264,6 @@ def test_a_batch_with_a_right_checksum_in_the_wrong_place_is_not_served(store, p
     assert [span[:2] for span in spans(store)] == [(0, 39), (40, 79), (80, 119)]
 
 
-@pytest.mark.slow
 def test_a_long_run_costs_far_fewer_lines_by_column(store, monkeypatch):
     singles(store, [encode_batch([b"v"], None, n) for n in range(3 * slices.MAX_JOINED_RECORDS)])
     lines = []

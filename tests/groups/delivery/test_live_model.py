@@ -146,7 +146,6 @@ class Administered(Model):
         super().finish()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -158,7 +157,6 @@ def test_random_runs_with_group_changes_keep_the_invariants(ordering: int, seed:
     model.finish()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=30, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -169,7 +167,6 @@ def test_random_runs_with_a_mistaken_leader_keep_the_invariants(ordering: int, s
     model.finish()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -180,7 +177,6 @@ def test_random_runs_with_seeks_keep_the_invariants(ordering: int, seed: int) ->
     model.finish()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 1 << 40))
@@ -191,7 +187,6 @@ def test_random_runs_keep_the_invariants(ordering: int, seed: int) -> None:
     model.finish()
 
 
-@pytest.mark.slow
 def test_random_runs_include_retries_dead_letters_and_losses() -> None:
     """Runs in which nothing happens prove nothing."""
     seen: Counter[str] = Counter()

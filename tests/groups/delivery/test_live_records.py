@@ -702,7 +702,6 @@ def test_a_claim_too_far_ahead_of_the_floor_is_not_kept(ordering: int) -> None:
     assert world.settled() == {1, 2}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 def test_a_new_leader_bounds_the_records_that_a_member_may_claim(ordering: int) -> None:
     """A new leader cannot verify claims, and redelivers the records beyond the bound."""
@@ -800,7 +799,6 @@ def test_a_static_member_that_returns_without_claims_counts_as_a_loss() -> None:
     assert {at: row.losses for at, row in world.retries().items()} == {0: 1}
 
 
-@pytest.mark.slow
 def test_a_settle_message_with_too_many_items_is_refused() -> None:
     """Each item may need its own refusal, and all other members would wait meanwhile."""
     world, a = one(KEY)
@@ -1457,7 +1455,6 @@ def tick_after(world: World, seconds: float) -> float:
     return time.process_time() - began
 
 
-@pytest.mark.slow
 def test_the_death_of_a_member_with_many_records_is_handled_quickly() -> None:
     world, a = many(10_000, concurrency=10_000)
     a.disconnect()
@@ -1472,7 +1469,6 @@ def test_the_death_of_a_member_with_many_records_is_handled_quickly() -> None:
     assert world.group.settling.charged() == {(world.topics["t"], 0): set(range(10_000))}
 
 
-@pytest.mark.slow
 def test_the_silence_of_a_member_with_many_extended_records_is_handled_quickly() -> None:
     world, a = many(10_000)
     of = bus_pb2.OffsetRuns(slot=a.slot("t", 0), base=0, runs=[0, 10_000])

@@ -110,7 +110,6 @@ def test_a_removed_record_does_not_become_a_dead_letter():
     assert world.floor() == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("kind", SETTLED_BY_ACKS)
 def test_no_removed_record_is_sent_and_all_others_are_handled_through_failures(kind, seed):

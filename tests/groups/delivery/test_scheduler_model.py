@@ -916,11 +916,11 @@ class InNoOrder(GroupModel):
 
 _SETTINGS = settings(max_examples=60, stateful_step_count=50, deadline=None)
 
-TestByKey = pytest.mark.slow(ByKey.TestCase)
-TestFairByKey = pytest.mark.slow(FairByKey.TestCase)
-TestFairInNoOrder = pytest.mark.slow(FairInNoOrder.TestCase)
-TestByPartition = pytest.mark.slow(ByPartition.TestCase)
-TestInNoOrder = pytest.mark.slow(InNoOrder.TestCase)
+TestByKey = ByKey.TestCase
+TestFairByKey = FairByKey.TestCase
+TestFairInNoOrder = FairInNoOrder.TestCase
+TestByPartition = ByPartition.TestCase
+TestInNoOrder = InNoOrder.TestCase
 TestFairByKey.settings = TestFairInNoOrder.settings = _SETTINGS
 TestByKey.settings = TestByPartition.settings = TestInNoOrder.settings = _SETTINGS
 

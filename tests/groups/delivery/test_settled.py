@@ -88,7 +88,7 @@ class SettledAgainstSets(RuleBasedStateMachine):
             assert (offset in self.window) == (offset in self.model)
 
 
-TestSettled = pytest.mark.slow(SettledAgainstSets.TestCase)
+TestSettled = SettledAgainstSets.TestCase
 
 
 def test_a_window_without_gaps_holds_no_bits() -> None:
@@ -102,7 +102,6 @@ def test_a_window_without_gaps_holds_no_bits() -> None:
     assert (window.floor, window._chunks) == (100_003, {})
 
 
-@pytest.mark.slow
 @given(st.sets(st.integers(0, 60)), st.integers(0, 5))
 def test_offsets_round_trip_through_runs(offsets: set[int], split: int) -> None:
     ranges = ranges_from(sorted(offsets))
@@ -198,7 +197,7 @@ class LeasesAgainstDicts(RuleBasedStateMachine):
             assert self.runs.next_from(offset) == min(later, default=None)
 
 
-TestLeases = pytest.mark.slow(LeasesAgainstDicts.TestCase)
+TestLeases = LeasesAgainstDicts.TestCase
 
 
 def test_delivery_order_is_that_of_the_leases() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from functools import partial
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -168,7 +167,6 @@ def test_an_operation_may_hold_only_a_floor() -> None:
     assert not flow.runs
 
 
-@pytest.mark.slow
 @given(
     st.lists(st.sets(st.integers(0, 9_000), max_size=40), min_size=1, max_size=8),
     st.integers(1, 12),

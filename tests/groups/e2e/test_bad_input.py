@@ -89,7 +89,6 @@ async def rest(bus: holdfast.Client, group: str, count: int) -> list[tuple[int, 
     return sorted((record.offset, record.attempt) for record in taken)
 
 
-@pytest.mark.slow
 async def test_acks_under_foreign_or_expired_leases_are_refused(tmp_path: Path) -> None:
     async with asyncio.timeout(2 * PATIENCE), single(tmp_path, SkippingClock()) as node, client(node) as bus:
         await fill(bus)

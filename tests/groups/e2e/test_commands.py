@@ -19,7 +19,6 @@ def _json(holdfast: Holdfast, *arguments: str) -> Any:
     return json.loads(holdfast("group", *arguments, "--json").stdout)
 
 
-@pytest.mark.slow
 def test_a_group_is_created_described_changed_and_deleted(alone: Holdfast) -> None:
     assert "create one: holdfast group create NAME" in alone("group", "list").stderr
     alone("topic", "create", "orders", "-p", "2")
@@ -72,7 +71,6 @@ def test_a_group_is_created_described_changed_and_deleted(alone: Holdfast) -> No
     assert _json(alone, "list") == {"groups": []}
 
 
-@pytest.mark.slow
 def test_a_filter_is_listed_and_removed(alone: Holdfast) -> None:
     alone("topic", "create", "shop")
     alone("group", "create", "ada", "-t", "shop", "--where", "key == 'ada'")
@@ -82,7 +80,6 @@ def test_a_filter_is_listed_and_removed(alone: Holdfast) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_text_output_describes_a_group(alone: Holdfast) -> None:
     alone("topic", "create", "shop")
     alone("topic", "create", "shop.dead")
@@ -121,7 +118,6 @@ def test_the_text_output_describes_a_group(alone: Holdfast) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_consume_continues_at_the_position_of_a_seek(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "work")
     holdfast("publish", "work", "a", "b", "c")
@@ -147,7 +143,6 @@ def test_consume_continues_at_the_position_of_a_seek(holdfast: Holdfast) -> None
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_retries_and_restore_handle_a_group_without_waiting_records(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "calm")
     holdfast("group", "create", "calm", "-t", "calm")
@@ -157,7 +152,6 @@ def test_retries_and_restore_handle_a_group_without_waiting_records(holdfast: Ho
     assert _json(holdfast, "restore", "calm", "--all") == {"restored": 0}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -180,7 +174,6 @@ def test_errors_are_one_clear_line(holdfast: Holdfast, arguments: list[str], mes
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_a_defined_group_is_consumed_as_a_member(holdfast: Holdfast) -> None:
     def values(*options: str) -> list[str]:
         out = holdfast("consume", "paid", "-g", "ledger", "--json", *options).stdout
@@ -210,7 +203,6 @@ IN_BACKGROUND = ["sh", "-c", 'trap "" INT; exec "$@"', "sh"]
 
 
 @pytest.mark.release(but=["15-by1"])
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("number", "by"), [(signal.SIGINT, []), (signal.SIGTERM, []), (signal.SIGTERM, IN_BACKGROUND)]
 )
@@ -230,7 +222,6 @@ def test_a_consumer_that_is_stopped_leaves_its_group(
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_consume_works_with_an_at_most_once_group(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "ticks")
     holdfast("publish", "ticks", "a", "b")
@@ -251,7 +242,6 @@ def test_consume_works_with_an_at_most_once_group(holdfast: Holdfast) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_consume_reports_a_paused_partition(holdfast: Holdfast, endpoint: str) -> None:
     holdfast("topic", "create", "stuck")
     holdfast("publish", "stuck", "a", "b")

@@ -170,7 +170,6 @@ async def test_a_subscriber_of_a_defined_group_has_to_agree_with_it() -> None:
             await bus.subscribe("other", "g").take(1)
 
 
-@pytest.mark.slow
 async def test_more_groups_than_a_page_has() -> None:
     async with holdfast.testing.embedded() as bus:
         await bus.create_topic("t")
@@ -228,7 +227,6 @@ async def test_parked_records_are_seen_and_restored(
         assert [letter.origin_offset async for letter in bus.dead_letters("dead")] == [5]
 
 
-@pytest.mark.slow
 def test_the_blocking_client_manages_groups(tmp_path: Path) -> None:
     with (
         LocalCluster(tmp_path, size=1) as cluster,

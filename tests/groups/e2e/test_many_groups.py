@@ -69,7 +69,6 @@ class Rebalances:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_idle_groups_and_members_cause_little_work(tmp_path: Path) -> None:
     """A group without members is only rows, and an idle member only sends heartbeats."""
     async with single(tmp_path, SkippingClock()) as node, AsyncExitStack() as stack, asyncio.timeout(60):
@@ -99,7 +98,6 @@ async def test_idle_groups_and_members_cause_little_work(tmp_path: Path) -> None
         assert len((await bus.group("g7")).members) == MEMBERS // 20
 
 
-@pytest.mark.slow
 async def test_a_hundred_members_join_and_leave_without_needless_moves(tmp_path: Path) -> None:
     async with single(tmp_path) as node, AsyncExitStack() as stack, asyncio.timeout(90):
         bus = await stack.enter_async_context(connect_to(node))

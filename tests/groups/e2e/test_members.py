@@ -70,7 +70,6 @@ async def test_every_record_is_handled_once_and_settled(tmp_path: Path, ordering
             await eventually(lambda: bus.group("billing"), lambda found: not found.members)
 
 
-@pytest.mark.slow
 async def test_at_most_once_records_need_no_ack_and_survive_a_leader_change(tmp_path: Path) -> None:
     async with three(tmp_path) as nodes:
         leader = await leader_of(nodes)
@@ -179,7 +178,6 @@ async def test_two_members_share_a_partition_by_key(tmp_path: Path) -> None:
         assert min(by.values()) > 0, by
 
 
-@pytest.mark.slow
 async def test_acks_and_retries_outlive_the_leader(tmp_path: Path) -> None:
     async with three(tmp_path) as nodes:
         leader = await leader_of(nodes)
@@ -280,7 +278,6 @@ async def _until_it_ends(member: holdfast.Membership) -> None:
         pass
 
 
-@pytest.mark.slow
 async def test_a_running_record_of_a_vanished_member_loses_an_attempt(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
@@ -368,7 +365,6 @@ async def test_members_continue_when_one_of_their_topics_is_deleted(
     assert said == ["group g: topic 'gone' does not exist; waiting for it"]
 
 
-@pytest.mark.slow
 async def test_a_stream_that_ends_without_a_leave_counts_as_a_crash(tmp_path: Path) -> None:
     """A killed process looks like this behind a follower, or when the system closes its connection."""
     async with single(tmp_path) as node, connect_to(node) as bus:
@@ -460,7 +456,6 @@ async def test_a_brokers_bounds_are_its_settings(tmp_path: Path) -> None:
                 await call.read()
 
 
-@pytest.mark.slow
 async def test_a_running_record_of_a_killed_process_loses_an_attempt(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect_to(node) as bus:
         await fill(bus, 2, keys=1, partitions=1)
@@ -480,7 +475,6 @@ async def test_a_running_record_of_a_killed_process_loses_an_attempt(tmp_path: P
         await second.close()
 
 
-@pytest.mark.slow
 @pytest.mark.release(but=["5"])
 @pytest.mark.parametrize("haste", [1, 5])
 async def test_a_frozen_process_keeps_its_partitions_for_20_seconds_at_most(tmp_path, monkeypatch, haste):

@@ -12,7 +12,6 @@ from holdfast.client.consuming.member_core import MemberCore
 from tests.support.brokers import single
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("style", ["join", "subscribe", "handler"])
 async def test_the_next_record_waits_for_the_leader_and_costs_no_attempt(tmp_path, monkeypatch, style):
     clocks, begun, start = [], [], LeaseClock.__init__
@@ -47,7 +46,6 @@ async def test_the_next_record_waits_for_the_leader_and_costs_no_attempt(tmp_pat
     assert begun == [(offset, 1, True) for offset in range(3)]
 
 
-@pytest.mark.slow
 async def test_a_blocking_member_gives_an_overdue_record_back(tmp_path, monkeypatch):
     overdue = [True]
 

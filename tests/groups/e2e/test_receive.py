@@ -157,7 +157,6 @@ async def test_as_many_tokens_as_allowed_are_settled_at_once(tmp_path: Path) -> 
         assert list(await worker.receive()) == [b"b"]
 
 
-@pytest.mark.slow
 async def test_tokens_of_a_deleted_or_recreated_group_are_refused(tmp_path: Path) -> None:
     """A token of a deleted group must not fail the acks of other groups."""
     async with single(tmp_path) as (_, client):
@@ -178,7 +177,6 @@ async def test_tokens_of_a_deleted_or_recreated_group_are_refused(tmp_path: Path
         assert await worker.settle(old) == [(old, "FENCED")]
 
 
-@pytest.mark.slow
 async def test_waiting_receive_calls_fail_as_unavailable_on_a_leader_change(tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):
         leader = next(

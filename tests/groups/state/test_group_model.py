@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -340,4 +339,4 @@ class Comparison(RuleBasedStateMachine):
 
 
 Comparison.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
-TestComparison = pytest.mark.slow(Comparison.TestCase)
+TestComparison = Comparison.TestCase

@@ -522,7 +522,7 @@ class Comparison(RuleBasedStateMachine):
 
 
 Comparison.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
-TestComparison = pytest.mark.slow(Comparison.TestCase)
+TestComparison = Comparison.TestCase
 
 
 # -- determinism -----------------------------------------------------------------
@@ -575,7 +575,6 @@ def history(seed: int) -> tuple[Replica, list[list[log_pb2.OpResult]], random.Ra
     return first, results, rng
 
 
-@pytest.mark.slow
 def test_replicas_agree_despite_different_commits_and_restarts() -> None:
     """The same entries: commits at other places, aborts and restarts in between."""
     done_something = 0

@@ -8,7 +8,7 @@ import pytest
 import holdfast
 from tests.support.shell import QUIET_FORKS, environment
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="forks")]
+pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="forks")
 
 WORKER = """
 import asyncio, itertools, multiprocessing, os, signal, subprocess, sys, threading, time

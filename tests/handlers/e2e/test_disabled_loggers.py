@@ -34,7 +34,6 @@ def bill(order: str):
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("connect", "in_lifespan"), [("connect", False), ("connect_sync", True)])
 def test_a_failure_is_logged_after_dictconfig(endpoint, holdfast, tmp_path, connect, in_lifespan):
     topic = f"silenced-{connect}"

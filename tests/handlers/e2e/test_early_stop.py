@@ -2,12 +2,9 @@
 
 import asyncio
 
-import pytest
-
 import holdfast
 
 
-@pytest.mark.slow
 async def test_a_stop_right_after_the_task_was_created_ends_only_that_run(endpoint):
     handled = []
     async with holdfast.connect(endpoint) as bus:

@@ -176,7 +176,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
 async def test_a_signal_ends_a_program_in_order(tmp_path: Path) -> None:
     async with single(tmp_path) as node, connect(node) as bus:
         await publish(bus, 100)

@@ -58,7 +58,6 @@ async def worker(folder, connect, *options):
         assert (await bus.group("billing")).members == ()
 
 
-@pytest.mark.slow
 async def test_a_blocking_client_runs_until_sigterm_and_logs_json(tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     async with worker(tmp_path, "connect_sync", "--json") as (_, log):
@@ -69,7 +68,6 @@ async def test_a_blocking_client_runs_until_sigterm_and_logs_json(tmp_path, monk
     assert messages[-1] == "stopped"
 
 
-@pytest.mark.slow
 async def test_a_line_break_in_an_exception_begins_no_line_of_the_text_log(tmp_path):
     async with worker(tmp_path, "connect") as (bus, log):
         await bus.publish("orders", "a\nforged\r\nforged\rforged\u2028forged\x85forged")
@@ -78,7 +76,6 @@ async def test_a_line_break_in_an_exception_begins_no_line_of_the_text_log(tmp_p
     assert not [line for line in log().splitlines() if line.startswith("forged")]
 
 
-@pytest.mark.slow
 async def test_reload_survives_a_mistake_and_runs_the_corrected_handler(tmp_path):
     async with worker(tmp_path, "connect", "--reload") as (bus, log):
         app = tmp_path / "app.py"
@@ -107,7 +104,6 @@ def create():
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("connect", ["connect", "connect_sync"])
 async def test_a_factorys_worker_is_ready_only_while_all_handlers_are_in_their_groups(tmp_path, connect):
     log, settings = tmp_path / "log", {"listen": f"127.0.0.1:{free_ports(1, run=4)[0]}"}
@@ -150,7 +146,6 @@ def test_the_probes_follow_the_state(state, monkeypatch):
         assert answers[0]("/readyz") == ((200, b"ok\n") if state.name in ("WORKING", "RESTING") else failure)
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="needs IPv6")
 def test_probes_without_a_host_listen_on_both_versions_of_ip():
     status = holdfast.WorkerStatus(holdfast.WorkerState.WORKING)
@@ -160,7 +155,6 @@ def test_probes_without_a_host_listen_on_both_versions_of_ip():
 
 
 @pytest.mark.release(but=["connect({})-True", "connect_sync({})-False"])
-@pytest.mark.slow
 @pytest.mark.parametrize("brokers_come", [True, False])
 @pytest.mark.parametrize("client", ["connect({})", "connect_sync({})", "connect_sync({}, lazy=True)"])
 @pytest.mark.not_with_secure("the worker knows only the broker's plain port")

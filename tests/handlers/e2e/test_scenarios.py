@@ -53,7 +53,7 @@ class OnBroker:
         assert check()
 
 
-@pytest.fixture(params=["TestBus", pytest.param("broker", marks=pytest.mark.slow)])
+@pytest.fixture(params=["TestBus", "broker"])
 async def site(request):
     if request.param == "TestBus":
         bus = holdfast.connect("127.0.0.1:1")

@@ -76,7 +76,6 @@ async def address():
         yield address
 
 
-@pytest.mark.slow
 async def test_a_killed_worker_is_replaced_and_a_signal_to_all_processes_counts_once(tmp_path, address):
     async def ready():
         return (await http.get(f"http://127.0.0.1:{port}/readyz")).text
@@ -127,7 +126,6 @@ bus.lifespan = lifespan
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_killed", [False, True])
 async def test_a_second_signal_cancels_the_calls_and_only_a_third_ends_a_lifespan(
     tmp_path, address, is_killed
@@ -151,7 +149,6 @@ async def test_a_second_signal_cancels_the_calls_and_only_a_third_ends_a_lifespa
         assert len(await logged("calls cancelled and given back: 1")) == 1
 
 
-@pytest.mark.slow
 async def test_no_process_outlives_a_killed_supervisor_even_while_it_holds_the_gil(tmp_path):
     program = """
 import ctypes, logging, os, signal, subprocess
@@ -169,7 +166,6 @@ while True:
         await eventually(lambda: not any(map(runs, pids)))
 
 
-@pytest.mark.slow
 async def test_a_program_that_cannot_be_imported_ends_the_supervisor(tmp_path):
     async with supervised(tmp_path, "import a_missing_library") as (process, logged):
         await logged("a_missing_library")
@@ -202,7 +198,6 @@ def work(job: str):
 """
 
 
-@pytest.mark.slow
 async def test_the_command_ends_if_no_process_can_start(tmp_path, address):
     program = STARTS.format(address=address, opening="raise OSError('the port is taken')")
     async with supervised(tmp_path, program, *HURRIED) as (process, logged):
@@ -214,7 +209,6 @@ async def test_the_command_ends_if_no_process_can_start(tmp_path, address):
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "opening",
     ["assert number == '1'", "raise holdfast.errors.UnavailableError('no leader')"],
@@ -229,7 +223,6 @@ async def test_sound_starts_keep_the_command_running(tmp_path, address, opening)
         assert process.returncode is None
 
 
-@pytest.mark.slow
 async def test_a_child_in_a_session_of_its_own_outlives_its_worker_and_process_1_reaps_it(tmp_path):
     def children_of(pid):
         return Path(f"/proc/{pid}/task/{pid}/children").read_text().split()

@@ -20,8 +20,6 @@ from holdfast.testing import TestBus
 from tests.support.sim_callers import OPTIONS
 from tests.support.sim_stage import Stage
 
-pytestmark = pytest.mark.slow
-
 inbox = PostgresInbox("g")
 #: With these options, any charged attempt makes a dead letter.
 ONE_ATTEMPT = {"group": "g", "retry": Retry(attempts=1), "dead_letter": "dead"}

@@ -162,7 +162,6 @@ def test_a_concurrent_prune_lets_no_record_through(server, level):
         assert handler.judge(0) == ("refused" if level == IsolationLevel.READ_COMMITTED else "skipped")
 
 
-@pytest.mark.slow
 def test_unrelated_young_records_commit_at_serializable(server):
     inbox, now_us = PostgresInbox("serializable"), time.time_ns() // 1_000
     with ExitStack() as stack:
@@ -192,7 +191,6 @@ def test_only_a_young_record_at_serializable_does_without_the_horizon(server, ca
         assert handler.judge(0, 0) == "refused"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ledger", ["sqlite3", "sqlalchemy-postgres"], indirect=True)
 def test_the_work_for_a_copy_does_not_grow_with_the_marks_of_the_old_topic(ledger):
     ledger.sql(

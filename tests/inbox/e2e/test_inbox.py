@@ -101,7 +101,6 @@ def lives(kind: str, target: str, folder: Path, *more: str) -> None:
 
 
 @pytest.mark.release(but=["sqlite"])
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["sqlite", "sqlalchemy"])
 def test_a_killed_consumer_has_each_effect_once_in_sqlite(kind: str, tmp_path: Path) -> None:
     target = str(tmp_path / "db") if kind == "sqlite" else f"sqlite:///{tmp_path / 'db'}"
@@ -110,7 +109,6 @@ def test_a_killed_consumer_has_each_effect_once_in_sqlite(kind: str, tmp_path: P
 
 
 @pytest.mark.release(but=["postgres"])
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["postgres", "sqlalchemy"])
 def test_a_killed_consumer_has_each_effect_once_in_postgres(
     kind: str, tmp_path: Path, clean: postgres.Postgres
@@ -121,7 +119,6 @@ def test_a_killed_consumer_has_each_effect_once_in_postgres(
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_without_the_inbox_effects_are_repeated(tmp_path: Path) -> None:
     """This shows that the kills hit between the effect and its ack."""
     target = str(tmp_path / "db")
@@ -130,7 +127,6 @@ def test_without_the_inbox_effects_are_repeated(tmp_path: Path) -> None:
     assert {7, 11} <= {off for off in found if found.count(off) > 1}
 
 
-@pytest.mark.slow
 def test_a_killed_database_keeps_marks_and_effects_together(tmp_path: Path, clean: postgres.Postgres) -> None:
     command = [sys.executable, str(WORKER), "postgres", clean.dsn, str(tmp_path / "acked"), str(RECORDS), ""]
     for kill_after in (10, 15, 0):
@@ -173,7 +169,6 @@ asyncio.run(main(*sys.argv[1:]))
 """
 
 
-@pytest.mark.slow
 async def test_handlers_that_are_killed_have_each_effect_once(tmp_path: Path) -> None:
     """Real brokers deliver again what was committed and not acknowledged."""
     path = str(tmp_path / "db")
@@ -398,7 +393,6 @@ def test_sqlalchemy_sessions_and_connections(clean: postgres.Postgres) -> None:
     engine.dispose()
 
 
-@pytest.mark.slow
 async def test_sqlalchemy_asynchronous_sessions(clean: postgres.Postgres) -> None:
     engine = create_async_engine(clean.url)
     inbox = SqlAlchemyInbox("ledger")

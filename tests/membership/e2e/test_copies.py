@@ -3,7 +3,6 @@
 import shutil
 from contextlib import AsyncExitStack
 
-import pytest
 from msgspec.structs import replace
 
 from holdfast.chaos.ports import free_ports
@@ -12,8 +11,6 @@ from holdfast.rpc.settings import Member
 from tests.support import secure
 from tests.support.brokers import until_all_vote
 from tests.support.waiting import eventually
-
-pytestmark = pytest.mark.slow
 
 
 def new_addresses(*node_ids):

@@ -13,7 +13,6 @@ from holdfast.cluster.levels import LATEST
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 def test_only_an_administrator_founds_and_only_once(tmp_path):
     cluster = LocalCluster(tmp_path, settings={"HOLDFAST_AUTO_FOUND": "false"}, secure=True)

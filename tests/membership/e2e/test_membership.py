@@ -21,7 +21,6 @@ from tests.support.fleet import PATIENCE, fleet, until, voters
 from tests.support.waiting import eventually
 
 
-@pytest.mark.slow
 async def test_one_broker_becomes_three_and_two_again(tmp_path: Path) -> None:
     async with fleet(tmp_path) as brokers:
         await brokers.start("n1")
@@ -57,7 +56,6 @@ async def test_one_broker_becomes_three_and_two_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_brokers_that_cannot_be_added(tmp_path: Path) -> None:
     async with fleet(tmp_path) as brokers:
         await brokers.start("n1")
@@ -80,7 +78,6 @@ async def test_brokers_that_cannot_be_added(tmp_path: Path) -> None:
             assert voters(await bus.status()) == {"n1"}
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the commands are given no context")
 async def test_commands_check_first_can_be_repeated_and_report_unfinished_work(tmp_path, capsys, monkeypatch):
     async with fleet(tmp_path) as brokers:

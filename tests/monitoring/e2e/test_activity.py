@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
-
 import holdfast
 from holdfast.rpc.services.monitoring import activity
 from tests.support.brokers import single, three
 
 
-@pytest.mark.slow
 async def test_the_activity_history_survives_a_leader_change(tmp_path, monkeypatch):
     monkeypatch.setattr(activity, "SAMPLE_SECONDS", 0.05)
     async with three(tmp_path) as (brokers, _):

@@ -102,7 +102,6 @@ def some(metric: str, wanted: float, label: str = "") -> Callable[[Moment], bool
     )
 
 
-@pytest.mark.slow
 async def test_a_killed_broker(watched: Watched, tmp_path: Path) -> None:
     await watched.stays(10)
     watched.cluster.brokers["n1"].kill()
@@ -111,7 +110,6 @@ async def test_a_killed_broker(watched: Watched, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_lost_majority(watched: Watched, tmp_path: Path) -> None:
     await watched.stays(10, some("holdfast_leader", 1))
     for node in ("n1", "n2"):
@@ -121,7 +119,6 @@ async def test_a_lost_majority(watched: Watched, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_full_quota(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints, delivery_timeout=5) as bus:
         await bus.create_topic("heap")
@@ -139,7 +136,6 @@ async def test_a_full_quota(watched: Watched, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_table_that_fills(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         await watched.stays(10, some("holdfast_storage_writable", 1))
@@ -154,7 +150,6 @@ async def test_a_table_that_fills(watched: Watched, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_the_first_dead_letter(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         for topic in ("orders", "orders.dead"):
@@ -174,7 +169,6 @@ async def test_the_first_dead_letter(watched: Watched, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_killed_consumer(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         await bus.create_topic("parcels")
@@ -196,7 +190,6 @@ async def test_a_killed_consumer(watched: Watched, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_replay_that_waits_until_retention_overtakes_it(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         await bus.create_topic("ledger", partitions=1)
@@ -214,7 +207,6 @@ async def test_a_replay_that_waits_until_retention_overtakes_it(watched: Watched
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_an_archive_that_is_not_mounted(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         await bus.create_topic("history", partitions=1)
@@ -230,7 +222,6 @@ async def test_an_archive_that_is_not_mounted(watched: Watched, tmp_path: Path) 
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_lost_object(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         folder = Path((await bus.archive_status()).location or tmp_path / "archive")
@@ -248,7 +239,6 @@ async def test_a_lost_object(watched: Watched, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_stuck_erase_is_reported_by_each_leader(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
 
@@ -273,7 +263,6 @@ async def test_a_stuck_erase_is_reported_by_each_leader(watched: Watched, tmp_pa
     watched.expect("HoldfastEraseStuck", tmp_path)
 
 
-@pytest.mark.slow
 async def test_signs_of_a_twin_cluster_fire_the_archive_alert(watched: Watched, tmp_path: Path) -> None:
     async with holdfast.connect(watched.cluster.endpoints) as bus:
         await bus.set_archive(folder := Path((await bus.archive_status()).location or tmp_path / "archive"))

@@ -16,7 +16,6 @@ from tests.support.shell import command_line
 from tests.support.waiting import eventually
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("gives the command no certificate")
 async def test_the_exit_status_follows_the_loss_of_brokers(tmp_path):
     async with three(tmp_path) as (brokers, _):
@@ -61,7 +60,6 @@ async def test_doctor_warns_a_caller_with_limited_grants_that_the_check_was_part
             assert f"Only the topics and groups that {name} may see were checked" in found
 
 
-@pytest.mark.slow
 async def test_leaders_and_followers_report_how_long_they_flush(tmp_path):
     async with three(tmp_path) as (brokers, _), connect(brokers[0].client_address) as bus:
         await bus.create_topic("orders")
@@ -73,7 +71,6 @@ async def test_leaders_and_followers_report_how_long_they_flush(tmp_path):
         await eventually(flushes, all)
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("gives the command no certificate")
 async def test_describing_a_group_begins_with_a_slow_leader(tmp_path, monkeypatch, capsys):
     def with_slow_leader(status):

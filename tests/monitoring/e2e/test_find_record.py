@@ -96,7 +96,6 @@ async def test_any_broker_answers(tmp_path: Path) -> None:
                 assert (await stage(bus, "g")).stage == "not delivered"
 
 
-@pytest.mark.slow
 async def test_on_the_command_line(tmp_path: Path) -> None:
     async with single(tmp_path / "data") as (broker, _), holdfast.connect(broker.client_address) as bus:
         await bus.put_group("billing", PATIENT)
@@ -154,7 +153,6 @@ async def where(bus, folder, *arguments):
     return re.sub(" +", " ", (await asyncio.to_thread(run, "where", *arguments)).stdout)
 
 
-@pytest.mark.slow
 async def test_the_command_follows_a_redriven_event(bus, tmp_path):
     await bus.put_group("other", DEATHLY)
     await bus.put_group("patient", PATIENT)
@@ -297,7 +295,6 @@ async def test_programs_find_records_by_key_and_trace(bus):
             await bus.find_records("t", **wrong)
 
 
-@pytest.mark.slow
 async def test_the_command_finds_an_idempotency_key(bus, tmp_path):
     await bus.create_topic("keyed", idempotency_ttl_ms=60_000)
     for key in ("order-16", "order-17"):

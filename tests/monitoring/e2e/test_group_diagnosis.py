@@ -49,7 +49,6 @@ async def test_the_diagnosis_follows_the_bottleneck_from_workers_to_one_key(tmp_
                 assert (found.name, found.held_up, found.more_workers_help) == (b"acme", 8, False)
 
 
-@pytest.mark.slow
 async def test_on_the_command_line(tmp_path: Path) -> None:
     async with single(tmp_path / "data") as (broker, _), holdfast.connect(broker.client_address) as bus:
         await bus.put_group("billing", BY_KEY)

@@ -98,7 +98,6 @@ async def test_more_partitions_than_a_page_has() -> None:
         assert [(lag.group, lag.partition) for lag in lags] == [(g, n) for g in "ab" for n in range(600)]
 
 
-@pytest.mark.slow
 def test_without_an_event_loop(tmp_path: Path) -> None:
     with LocalCluster(tmp_path, size=1) as cluster, holdfast.connect_sync(cluster.endpoints) as bus:
         bus.create_topic("t")
@@ -108,7 +107,6 @@ def test_without_an_event_loop(tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_on_the_command_line(alone: Holdfast) -> None:
     assert "no group has started" in alone("group", "lag").stderr
     alone("topic", "create", "shop")

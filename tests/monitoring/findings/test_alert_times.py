@@ -12,7 +12,7 @@ from tests.support.waiting import eventually
 from .rows_readers import fail, group, handle, succeed
 from .scene import Scene
 
-pytestmark = [needs_promtool, pytest.mark.slow, pytest.mark.not_with_secure("has brokers of its own")]
+pytestmark = [needs_promtool, pytest.mark.not_with_secure("has brokers of its own")]
 
 
 @pytest.fixture

@@ -186,7 +186,6 @@ SITUATIONS = [
 
 
 @needs_promtool
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.release(
     but=[

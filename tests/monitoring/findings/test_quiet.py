@@ -8,7 +8,7 @@ from holdfast.operations.checkup import check_up
 from .rows_access import secure
 from .scene import Scene
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has certificates of its own")]
+pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from tests.support.brokers import Client
 from .rows_access import connect_with, files, lose_grant, refuse, secure
 from .scene import Scene
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has certificates of its own")]
+pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
 
 async def refusals(bus):

@@ -7,7 +7,7 @@ from tests.support.waiting import eventually
 
 from .scene import Scene
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has brokers of its own")]
+pytestmark = pytest.mark.not_with_secure("has brokers of its own")
 
 HOUR = 3600
 

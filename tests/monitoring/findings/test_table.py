@@ -38,7 +38,6 @@ BEYOND_THE_ROWS = {"FollowerBehind", "PublishSlow", "DelayedNearlyFull", "DeadLe
 
 
 @needs_promtool
-@pytest.mark.slow
 @pytest.mark.release(
     but=["a_relay_that_has_stopped", "a_backup_whose_target_is_full", "a_brokers_certificate"]
 )
@@ -67,7 +66,6 @@ async def test_an_incident_raises_its_own_alerts(row, tmp_path, monkeypatch):
         "a_group_that_gets_each_record_twice",
     ]
 )
-@pytest.mark.slow
 @pytest.mark.not_with_secure("has certificates of its own")
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.play.__name__)
 async def test_following_the_doctor_leaves_a_safe_cluster(row, tmp_path, monkeypatch):

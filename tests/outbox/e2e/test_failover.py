@@ -16,7 +16,6 @@ from holdfast.outbox import rows as rows_module
 from holdfast.testing import embedded
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.slow
 TIMEOUTS = "SELECT setting FROM pg_settings WHERE name LIKE 'idle%session_timeout'"
 
 

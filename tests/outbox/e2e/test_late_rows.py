@@ -52,7 +52,6 @@ async def relaying(bus, tmp_path):
         await running
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the console of this test has no certificate")
 async def test_each_cause_shows_in_doctor_console_and_metrics_until_it_is_fixed(db, tmp_path, monkeypatch):
     monkeypatch.setattr("holdfast.outbox.relay.REPORT_EVERY", 0.05)
@@ -95,7 +94,6 @@ async def test_each_cause_shows_in_doctor_console_and_metrics_until_it_is_fixed(
             await eventually(ages, lambda found: found == [0, 0, 0])
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("has a secure broker of its own")
 async def test_a_topic_outside_the_relays_grants_shows_until_it_is_granted(db, tmp_path, monkeypatch):
     monkeypatch.setattr("holdfast.outbox.relay.REPORT_EVERY", 0.05)

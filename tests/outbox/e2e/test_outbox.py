@@ -95,7 +95,6 @@ async def stored(bus: holdfast.Client, topic: str) -> list[bytes]:
     return [record.value async for record in bus.replay(topic)]
 
 
-@pytest.mark.slow
 async def test_a_relay_killed_before_it_deletes_stores_nothing_twice(tmp_path: Path) -> None:
     path = str(tmp_path / "db")
 
@@ -139,7 +138,6 @@ async def test_a_topic_without_a_window_is_refused(tmp_path: Path, caplog: pytes
     watch.close()
 
 
-@pytest.mark.slow
 async def test_with_postgres_one_relay_publishes_and_a_standby_takes_over(
     clean: postgres.Postgres, watch: psycopg.Connection
 ) -> None:
@@ -187,7 +185,6 @@ async def test_with_postgres_one_relay_publishes_and_a_standby_takes_over(
         await task
 
 
-@pytest.mark.slow
 def test_the_lock_of_a_relay_whose_machine_is_gone_ends_soon(clean: postgres.Postgres) -> None:
     """By default PostgreSQL would ask after two hours, and another relay wait for so long."""
     with psycopg.connect(clean.tcp_dsn) as relay:
@@ -288,7 +285,6 @@ async def test_the_outbox_works_with_sqlalchemy(clean: postgres.Postgres) -> Non
     engine.dispose()
 
 
-@pytest.mark.slow
 def test_the_relay_needs_no_driver_but_its_own() -> None:
     code = (
         "import sys\n"

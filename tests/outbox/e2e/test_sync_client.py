@@ -13,7 +13,6 @@ from holdfast.outbox import Relay, SqliteOutbox
 from holdfast.testing import embedded_sync
 from tests.support.waiting import eventually_sync
 
-pytestmark = pytest.mark.slow
 VALUES = [b"%d" % number for number in range(20)]
 both_ways = pytest.mark.parametrize(
     "run", [Relay.run_sync, lambda relay: asyncio.run(relay.run())], ids=["run_sync", "run"]

@@ -46,7 +46,6 @@ async def welcome(client: Client) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 async def test_a_consumer_that_stops_and_comes_back(tmp_path: Path) -> None:
     async with (
         three(tmp_path) as (_, clients),
@@ -99,7 +98,6 @@ async def test_a_consumer_that_stops_and_comes_back(tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_command_line(holdfast: Holdfast) -> None:
     made = holdfast("topic", "create", "orders", "--backlog", "ledger=1000,5m", "--backlog", "mailer=1h")
     assert "producers wait when group ledger is 1,000 records or 5m behind" in made.stdout
@@ -118,7 +116,6 @@ def test_the_command_line(holdfast: Holdfast) -> None:
     assert "two backlog limits for group 'ledger'" in refused
 
 
-@pytest.mark.slow
 async def test_invalid_backlog_limits_are_refused(endpoint: str) -> None:
     async with holdfast.connect(endpoint) as bus:
         with pytest.raises(InvalidArgumentError, match="max_records"):

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
-
 import holdfast as holdfast_client
 from tests.support.shell import Holdfast
 
 
-@pytest.mark.slow
 def test_commands(holdfast: Holdfast) -> None:
     holdfast("quota", "set", "billing", "--bytes", "10MiB", "--requests", "1000", "--streams", "5")
     holdfast("quota", "set", "*", "--topic", "logs", "--bytes", "1MiB")
@@ -29,7 +26,6 @@ def test_commands(holdfast: Holdfast) -> None:
     assert "no quotas" in holdfast("quota", "list").stderr
 
 
-@pytest.mark.slow
 async def test_a_program_over_its_quota_is_slowed_down(endpoint: str) -> None:
     async with holdfast_client.connect(endpoint) as bus:
         for topic in ("bounded", "free"):

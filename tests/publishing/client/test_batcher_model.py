@@ -49,7 +49,6 @@ def loop():  # type: ignore[no-untyped-def]
     made.close()
 
 
-@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     actions=st.lists(ACTIONS, max_size=120),

@@ -66,7 +66,6 @@ async def test_concurrent_publishes_share_calls_with_one_call_in_flight() -> Non
         assert [ack.result().offset for ack in [*first, *more]] == list(range(105))
 
 
-@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(
     faults=st.lists(st.sampled_from(FAULTS), max_size=12),
@@ -161,7 +160,6 @@ async def test_an_uncertain_publish_is_not_retried_past_the_idempotency_window()
         assert (await bus.publish("t", b"v", idempotency_key="b")).offset == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "outcome"), [("overloaded", "nothing was stored"), ("lost", "it may be stored or not")]
 )
@@ -181,7 +179,6 @@ async def test_the_delivery_timeout_ends_with_a_reason(fault: str, outcome: str,
         assert again.duplicate == (fault == "lost")
 
 
-@pytest.mark.slow
 async def test_a_record_that_expires_in_the_buffer_is_not_sent() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints, delivery_timeout=0.5) as bus:
         await bus.create_topic("t")
@@ -222,7 +219,6 @@ async def test_the_buffer_is_bounded() -> None:
         assert (await bus.publish("t", bytes(200), idempotency_key="3")).offset == 3
 
 
-@pytest.mark.slow
 async def test_close_sends_buffered_records_and_an_abort_does_not() -> None:
     async with FakeCluster() as cluster:
         async with holdfast.connect(cluster.endpoints) as bus:

@@ -38,7 +38,6 @@ def stored_once_and_in_order(cluster: FakeCluster, topic: str, expected: list[by
         assert numbers == sorted(numbers)
 
 
-@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(
     faults=st.lists(st.sampled_from(FAULTS), max_size=12),
@@ -127,7 +126,6 @@ async def test_no_broker_at_all() -> None:
         await holdfast.connect(address, connect_timeout=0.2).start()
 
 
-@pytest.mark.slow
 async def test_the_delivery_timeout_ends_with_a_reason() -> None:
     async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints, delivery_timeout=1.5) as bus:
         await bus.create_topic("t")
@@ -289,7 +287,6 @@ async def test_close_sends_buffered_records() -> None:
             await bus.topics()
 
 
-@pytest.mark.slow
 async def test_leaving_with_an_error_does_not_wait() -> None:
     async with FakeCluster(1) as cluster:
         bus = await holdfast.connect(cluster.endpoints).start()

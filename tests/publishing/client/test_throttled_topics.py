@@ -42,7 +42,6 @@ async def test_a_throttled_topic_leaves_capacity_for_the_others(keyed):
         await bus._open_session().abandon()
 
 
-@pytest.mark.slow
 async def test_a_synchronous_client_does_not_queue_other_topics_behind_a_throttled_one():
     def program(address):
         bus = holdfast.connect_sync(address, context="", max_buffered_bytes=CAPACITY, delivery_timeout=600)

@@ -76,7 +76,6 @@ async def test_idempotency_keys_survive_a_restart(tmp_path: Path) -> None:
     assert offsets == [[0], [0, 1], [0, 1, 2]]
 
 
-@pytest.mark.slow
 async def test_a_restarting_publisher_stores_each_record_once_while_leaders_are_killed(
     tmp_path: Path,
 ) -> None:

@@ -110,7 +110,6 @@ def follower_of(cluster: LocalCluster) -> BrokerProcess:
     return next(b for n, b in cluster.brokers.items() if n != leader)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_a_follower_that_was_away_catches_up_from_the_log_under_load(tmp_path: Path) -> None:
     with LocalCluster(tmp_path) as cluster:
@@ -129,7 +128,6 @@ async def test_a_follower_that_was_away_catches_up_from_the_log_under_load(tmp_p
         await same_everywhere(cluster, "orders", stream.acked)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_a_wiped_follower_catches_up_by_a_snapshot_while_records_come_and_are_trimmed(
     tmp_path: Path,
@@ -162,7 +160,6 @@ async def test_a_wiped_follower_catches_up_by_a_snapshot_while_records_come_and_
             bus_pb2_grpc.EventBusStub(channel).Publish(request, timeout=20)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_a_follower_that_stays_away_costs_the_leader_no_memory_and_no_quota(tmp_path: Path) -> None:
     """The log kept for it is bounded, in bytes too; then it needs a snapshot. Publishing goes on."""

@@ -69,7 +69,6 @@ async def test_leader_and_follower_are_killed_under_load(tmp_path: Path) -> None
         assert len({cluster.digest(n, index) for n in cluster.brokers}) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_killing_all_brokers_at_once_loses_nothing(tmp_path: Path) -> None:
     with LocalCluster(tmp_path) as cluster:
@@ -82,7 +81,6 @@ async def test_killing_all_brokers_at_once_loses_nothing(tmp_path: Path) -> None
         await check_everywhere(cluster, acked)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_a_follower_whose_disk_was_wiped_catches_up(tmp_path: Path) -> None:
     with LocalCluster(tmp_path) as cluster:

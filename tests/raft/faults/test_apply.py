@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 
-import pytest
-
 from holdfast.cluster.raft.adapter import configuration
 from holdfast.cluster.raft.cures import ALL
 from holdfast.cluster.raft.settings import EngineSettings
@@ -86,7 +84,6 @@ def test_fault_15(lab: Lab) -> None:
     assert broken.acked
 
 
-@pytest.mark.slow
 def test_fault_23(lab: Lab) -> None:
     """A proposal raises after it was queued, so that the retry is a duplicate."""
     stock = stock_23(lab)

@@ -23,7 +23,6 @@ def test_fault_24(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     assert ours.longest_tick_seconds < ours.election_timeout_seconds
 
 
-@pytest.mark.slow
 def test_fault_25(lab: Lab, tmp_path: Path) -> None:
     """Peers are unpickled before they are known, and strangers are handed the log."""
     stock = stock_25(lab)

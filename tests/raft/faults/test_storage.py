@@ -6,8 +6,6 @@ import dataclasses
 import struct
 from pathlib import Path
 
-import pytest
-
 from holdfast.cluster.raft.cures import ALL
 from holdfast.storage.damage import DamagedRowError
 
@@ -16,7 +14,6 @@ from .stock import Lab
 from .stock_storage import stock_05, stock_06, stock_07, stock_08, stock_12
 
 
-@pytest.mark.slow
 def test_fault_05(lab: Lab) -> None:
     """A crash in the middle of compaction clears the whole journal at the next start."""
     stock = stock_05(lab)

@@ -13,7 +13,6 @@ from holdfast.errors import HoldfastError
 from .storms import Storm
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(16))
 def test_three_nodes(seed: int) -> None:
     storm = Storm(seed, 3).blow()
@@ -21,13 +20,11 @@ def test_three_nodes(seed: int) -> None:
     assert any(call.ok for call in storm.sim.calls)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(100, 104))
 def test_five_nodes(seed: int) -> None:
     Storm(seed, 5).blow()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("cure", ["keep_matching_entries", "commit_within_confirmed", "confirm_reads"])
 def test_a_planted_bug_is_found(cure: str) -> None:
     """A checker is trusted only after it has caught one."""

@@ -15,7 +15,6 @@ from tests.support.waiting import eventually
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the command is given no context")
 async def test_the_recovery_on_the_named_broker_keeps_each_record_once(tmp_path, capsys):
     async def status():

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-import pytest
-
 from holdfast.storage import journal, partitions
 from holdfast.storage.identity import open_store
 from holdfast.storage.port import Table
@@ -42,7 +40,6 @@ async def fill(tmp_path: Path) -> None:
             await node.replay(linearizable=True)
 
 
-@pytest.mark.slow
 async def test_flipped_bits_are_repaired_while_they_are_read(tmp_path: Path) -> None:
     await fill(tmp_path)
     spoiled = {
@@ -68,7 +65,6 @@ async def test_flipped_bits_are_repaired_while_they_are_read(tmp_path: Path) -> 
                     journal.expect(reader, index)
 
 
-@pytest.mark.slow
 async def test_the_scrub_repairs_what_nobody_reads(tmp_path: Path) -> None:
     await fill(tmp_path)
     entries = spoil(tmp_path, "n1", list(range(0, 20, 2)))
@@ -86,7 +82,6 @@ async def test_the_scrub_repairs_what_nobody_reads(tmp_path: Path) -> None:
                 await asyncio.sleep(0.05)
 
 
-@pytest.mark.slow
 async def test_scans_pass_a_repaired_index_row(tmp_path: Path) -> None:
     await fill(tmp_path)
     store = open_store(tmp_path / "n1", "holdfast", "n1", 1 << 30)

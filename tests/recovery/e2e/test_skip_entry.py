@@ -125,7 +125,6 @@ def test_a_refusal_changes_nothing(data, answers, capsys, options, applied, why)
     assert rows(data) == before
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the command is given no context")
 async def test_a_broker_names_the_entry_and_new_brokers_get_past_it_too(tmp_path, spared, caplog, capsys):
     spared.add("holdfast-engine-n1")
@@ -157,7 +156,6 @@ async def test_a_broker_names_the_entry_and_new_brokers_get_past_it_too(tmp_path
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the command is given no context")
 async def test_the_logged_command_keeps_each_acknowledged_record_once(tmp_path, caplog):
     async with fleet(tmp_path / "my data") as brokers:

@@ -21,8 +21,6 @@ from holdfast.cli.output.results import output_format
 from holdfast.errors import FailedPreconditionError
 from tests.support.shell import environment
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory):

@@ -59,7 +59,6 @@ async def take(records, count):
         return [await records.get() for _ in range(count)]
 
 
-@pytest.mark.slow
 def test_the_command_line_follows_a_replay_into_a_blocking_worker(holdfast, endpoint):
     def replay(*arguments, status=0):
         return holdfast("group", "replay", *arguments, status=status)
@@ -92,7 +91,6 @@ def test_the_command_line_follows_a_replay_into_a_blocking_worker(holdfast, endp
         assert bus.replays("nr") == []
 
 
-@pytest.mark.slow
 async def test_a_replay_goes_on_after_a_restore_and_shows_in_the_metrics(tmp_path):
     async with single(tmp_path / "old") as (broker, _), hf.connect(broker.client_address) as bus:
         await bus.publish("t", b"0")
@@ -119,7 +117,6 @@ async def test_a_replay_goes_on_after_a_restore_and_shows_in_the_metrics(tmp_pat
             await bus.start_replay("again", "g", start=cut)
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the released program is given no certificate")
 @pytest.mark.usefixtures("released_tree")
 def test_a_worker_of_release_0_3_gets_live_records_only(tmp_path):

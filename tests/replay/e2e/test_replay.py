@@ -277,7 +277,6 @@ async def test_bad_requests_are_named(tmp_path: Path) -> None:
         assert await offsets(node, start=at(19)) == [19]
 
 
-@pytest.mark.slow
 async def test_a_deleted_topic_ends_its_followers(tmp_path: Path) -> None:
     async with single(tmp_path) as node:
         await node.create()
@@ -333,7 +332,6 @@ async def test_retention_moves_the_start_and_never_tears_a_silent_gap(tmp_path: 
         call.cancel()
 
 
-@pytest.mark.slow
 async def test_a_replay_sees_all_records_after_a_restart(tmp_path: Path) -> None:
     for start in range(0, 9, 3):
         async with single(tmp_path) as node:
@@ -343,7 +341,6 @@ async def test_a_replay_sees_all_records_after_a_restart(tmp_path: Path) -> None
             await node.publish([b"a", b"b", b"c"])
 
 
-@pytest.mark.slow
 async def test_reads_go_on_without_a_majority(tmp_path: Path) -> None:
     async with three(tmp_path) as nodes:
         leader = await leader_of(nodes)

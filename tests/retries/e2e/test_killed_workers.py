@@ -41,7 +41,6 @@ asyncio.run(main())
 
 
 @pytest.mark.release(but=["two handlers"])
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the released program is given no certificate")
 @pytest.mark.usefixtures("released_tree")
 @pytest.mark.parametrize(

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
 from holdfast.cluster.commands import encode_op
 from holdfast.common.offset_runs import ranges_from, runs_of_ranges
 from holdfast.records import encode_batch
@@ -62,7 +60,6 @@ def test_a_million_records_pass_with_a_warning_at_half() -> None:
     assert pass_records(member, 510_000) == 499_999
 
 
-@pytest.mark.slow
 def test_only_the_records_behind_a_key_count_towards_the_default() -> None:
     member = behind_a_parked_record(bus_pb2.ORDERING_KEY)
     assert pass_records(member, 30_000, b"bad") == 0

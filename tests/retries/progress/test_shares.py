@@ -13,7 +13,6 @@ from tests.support.live_kit import Client, World, definition
 from tests.support.testbus import publish_at_once
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("slots", "bad", "keys", "options"),
     [

@@ -8,8 +8,6 @@ import pytest
 from holdfast import connect_sync
 from tests.support.waiting import eventually_sync
 
-pytestmark = pytest.mark.slow
-
 
 def printed(text):
     (line,) = [each for each in text.splitlines() if "holdfast route set" in each]

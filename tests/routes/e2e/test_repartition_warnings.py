@@ -8,7 +8,6 @@ from holdfast import GroupDefinition, connect_sync
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_the_commands_warn_of_all_that_a_repartitioning_leaves_behind(holdfast, endpoint):
     with connect_sync(endpoint) as bus:
         bus.create_topic("first")

@@ -57,7 +57,6 @@ async def test_a_route_begins_at_a_time_or_an_offset(endpoint):
             await bus.route("rs-both")
 
 
-@pytest.mark.slow
 async def test_a_route_waits_for_a_full_target_and_says_so(endpoint):
     async with hf.connect(endpoint) as bus:
         await create(bus, "rw")
@@ -132,7 +131,6 @@ async def test_a_test_bus_without_a_client_creates_the_topics_of_a_route():
         assert (await test.route("eu")).routed == 1
 
 
-@pytest.mark.slow
 def test_commands_and_the_sync_client(holdfast, endpoint):
     with hf.connect_sync(endpoint) as bus:
         for name in ("rc", "rc.all"):
@@ -157,7 +155,6 @@ def test_commands_and_the_sync_client(holdfast, endpoint):
         assert "earlier dead letters stay in rc.dead" in moved.stderr
 
 
-@pytest.mark.slow
 async def test_a_restore_keeps_a_route_at_its_position_and_gauges_show_it(tmp_path):
     async with single(tmp_path / "old") as (broker, _), hf.connect(broker.client_address) as bus:
         await create(bus, "a", "b")
@@ -178,7 +175,6 @@ async def test_a_restore_keeps_a_route_at_its_position_and_gauges_show_it(tmp_pa
             assert f'holdfast_route_{name}{{route="r"}} {value}.0' in shown
 
 
-@pytest.mark.slow
 async def test_a_copy_continues_the_trace_with_a_span_of_its_route():
     exported, provider, events = InMemorySpanExporter(), TracerProvider(), []
     provider.add_span_processor(SimpleSpanProcessor(exported))
@@ -195,7 +191,6 @@ async def test_a_copy_continues_the_trace_with_a_span_of_its_route():
     assert (span.name, f"{span.context.trace_id:x}") == ("holdfast.route", "a" * 32)
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("starts released brokers")
 async def test_a_route_is_refused_by_release_0_3_and_below_level_4(tmp_path):
     cluster = LocalCluster(tmp_path, size=1)

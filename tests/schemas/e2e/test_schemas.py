@@ -15,8 +15,6 @@ from holdfast.errors import SchemaError
 from holdfast.schemas.python_types import document_of
 from tests.support.brokers import single, three
 
-pytestmark = pytest.mark.slow
-
 APP = """
 import dataclasses, json
 Event = dataclasses.make_dataclass("Event", [("cents", int)])

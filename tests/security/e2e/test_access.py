@@ -104,7 +104,6 @@ async def until_open(calls: dict[str, Any], brokers: list[Broker]) -> None:
     await eventually(lambda: groups.GetGroup(request, timeout=10), lambda group: group.members)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("end", ["revoked", "expired", "disallowed"])
 async def test_open_calls_end_on_every_broker(cluster: list[Broker], end: str) -> None:
     admin = Admin(cluster[0])
@@ -133,7 +132,6 @@ async def test_open_calls_end_on_every_broker(cluster: list[Broker], end: str) -
         await each.close()
 
 
-@pytest.mark.slow
 async def test_members_are_cut_off_when_their_group_gains_a_forbidden_topic(tmp_path: Path) -> None:
     async with single(tmp_path, auth=AUTH) as broker:
         admin, billing = Admin(broker), client(broker, Port.CERTIFICATE, BILLING)

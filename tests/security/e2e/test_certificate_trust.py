@@ -91,7 +91,6 @@ def test_a_client_cannot_vouch_for_a_removed_authority():
     assert trusted_until([admin.cert, removed.cert, vouched.cert, shop.cert], [ROOT.cert]) is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("end", ["expired", "intermediate expired", "distrusted"])
 async def test_a_certificate_stops_working_on_an_open_connection(tmp_path, skip_days, end):
     shown = sign("admin", ISSUING, CLIENT, days=2 if end == "expired" else 90).issued(b"", ISSUING)

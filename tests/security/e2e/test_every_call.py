@@ -55,7 +55,6 @@ async def started(where: str, folder: Path) -> AsyncIterator[Broker]:
 
 
 @pytest.mark.release(but=["leader"])
-@pytest.mark.slow
 @pytest.mark.parametrize("where", ["leader", "follower"])
 async def test_each_missing_grant_is_named(where: str, tmp_path: Path) -> None:
     async with started(where, tmp_path) as broker:

@@ -100,7 +100,6 @@ SET_UP = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("brokers", [secured, secured_follower])
 async def test_only_a_set_up_that_changes_nothing_needs_no_manage(tmp_path, brokers):
     async with brokers(tmp_path) as cluster:

@@ -23,7 +23,6 @@ pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_the_authority_is_changed_without_a_failed_publish(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

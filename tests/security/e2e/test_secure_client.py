@@ -62,7 +62,6 @@ class Person:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_contexts_lead_commands_and_programs(cluster: LocalCluster, tmp_path: Path) -> None:
     person = Person(tmp_path)
     files = cluster.security.client_files()
@@ -89,7 +88,6 @@ def test_contexts_lead_commands_and_programs(cluster: LocalCluster, tmp_path: Pa
     assert "127.0.0.1:7450" in person.run("context", "show")
 
 
-@pytest.mark.slow
 def test_a_context_with_a_token(cluster: LocalCluster, tmp_path: Path) -> None:
     person = Person(tmp_path)
     files = cluster.security.client_files()
@@ -110,7 +108,6 @@ def test_a_context_with_a_token(cluster: LocalCluster, tmp_path: Path) -> None:
     assert token.read_text().strip() not in shown
 
 
-@pytest.mark.slow
 def test_a_program_that_forks_with_an_open_client(cluster: LocalCluster, tmp_path: Path) -> None:
     """gRPC must leave nothing behind, TLS or not; the fork reads the files anew."""
     files = cluster.security.client_files()
@@ -140,7 +137,6 @@ async def test_an_embedded_broker_takes_nothing_from_the_environment(monkeypatch
         assert (await bus.status()).role == "leader"
 
 
-@pytest.mark.slow
 async def test_a_token_finds_all_brokers_and_ends(cluster: LocalCluster) -> None:
     files = cluster.security.client_files()
     async with holdfast.connect(cluster.endpoints[0], **files) as admin:
@@ -172,7 +168,6 @@ async def test_a_token_finds_all_brokers_and_ends(cluster: LocalCluster) -> None
         await holdfast.connect(cluster.endpoints[0], ca=files["ca"], token=token).start()
 
 
-@pytest.mark.slow
 async def test_all_certificates_are_renewed_under_load(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -104,7 +104,6 @@ async def test_a_refusal_names_the_leader_at_the_callers_port(tmp_path: Path) ->
         await caller.close()
 
 
-@pytest.mark.slow
 async def test_followers_reach_leaders_that_have_no_certificate_yet(tmp_path: Path) -> None:
     async with three(tmp_path, plain=("n2",)) as brokers, asyncio.timeout(60):
         secure = client(brokers[0], Port.TLS)

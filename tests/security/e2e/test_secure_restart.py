@@ -27,7 +27,6 @@ async def restart(cluster: LocalCluster, only: bool, clients: list[Load]) -> Non
 
 
 @pytest.mark.release
-@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_a_running_cluster_is_secured_without_a_failed_publish(tmp_path: Path) -> None:
     cluster = LocalCluster(tmp_path)

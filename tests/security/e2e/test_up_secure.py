@@ -33,7 +33,6 @@ def credentials(folder: Path) -> grpc.ChannelCredentials:
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_secure_brokers_stay_secure(shell: Holdfast, tmp_path: Path) -> None:
     (port,) = free_ports(1, run=31)
     started = json.loads(shell("up", "--secure", "--port", str(port), "--json").stdout)

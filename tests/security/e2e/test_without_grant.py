@@ -18,7 +18,7 @@ from tests.security.e2e.access_calls import ADMIN, AUTH, Admin
 from tests.security.e2e.every_call import CALLS, Caller, methods, prepare
 from tests.support.secure import BILLING, single
 
-pytestmark = [pytest.mark.slow, pytest.mark.not_with_secure("has certificates of its own")]
+pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
 DOCS = Path(__file__).parents[3] / "docs"
 #: The figures in these answers change by themselves, so only their texts are compared.

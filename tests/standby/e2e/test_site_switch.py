@@ -25,7 +25,6 @@ with holdfast.connect_sync(sys.argv[1]) as bus:
 """
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("the first release has no TLS")
 async def test_a_standby_serves_readers_and_takes_over(tmp_path):
     with LocalCluster(tmp_path, settings={"HOLDFAST_SITE": "East"}) as cluster:

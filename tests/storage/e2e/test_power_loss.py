@@ -79,7 +79,6 @@ def _store(code: str, data: Path) -> subprocess.Popen[str]:
     return subprocess.Popen([sys.executable, "-c", code, str(data)], stdout=subprocess.PIPE, text=True)
 
 
-@pytest.mark.slow
 def test_commits_survive_every_power_cut(disk: Disk) -> None:
     chance = random.Random(SEED)
     committed = -1
@@ -106,7 +105,6 @@ def test_commits_survive_every_power_cut(disk: Disk) -> None:
     assert dropped > 0, "no cut ever met a write that was under way"
 
 
-@pytest.mark.slow
 def test_a_power_cut_during_the_first_start_leaves_a_directory_that_starts(disk: Disk) -> None:
     chance = random.Random(SEED)
     for attempt in range(10):

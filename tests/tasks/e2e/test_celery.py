@@ -57,7 +57,6 @@ def test_a_revoked_task_of_a_chord_still_reaches_a_worker(app, bus, prefix):
     assert len(bus.delayed(f"{prefix}celery")) == 1
 
 
-@pytest.mark.slow
 def test_a_requeued_task_is_marked_and_becomes_a_dead_letter_that_can_be_redriven(app, queue, bus, prefix):
     sent = app.send_task("total")
     for redelivered in (False, True, True):
@@ -108,7 +107,6 @@ def test_a_requeued_task_waits_for_the_delay_of_its_group(app, queue, bus, prefi
         message.requeue()
 
 
-@pytest.mark.slow
 def test_one_prefetch_limit_covers_all_queues_and_the_surplus_goes_back(app):
     for name in "abc":
         app.send_task("total", queue=name)
@@ -329,7 +327,6 @@ def test_a_wrong_setting_is_named_without_its_secret(endpoint, url, options, pro
     assert "secret" not in f"{raised.value} {connection.as_uri()}"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["celery", "django"])
 def test_a_missing_extra_is_named(name):
     code = f"import sys; sys.modules['{name}'] = None; import holdfast.integrations.{name}"
@@ -337,7 +334,6 @@ def test_a_missing_extra_is_named(name):
     assert f'extra `{name}`, or run: pip install "{name}' in done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("bus")
 def test_existing_queues_of_a_secure_cluster_need_no_manage(tmp_path):
     with LocalCluster(tmp_path / "broker", size=1, secure=True) as cluster:

@@ -11,7 +11,7 @@ from tests.support.waiting import eventually_sync
 from tests.tasks.e2e.celery_app import make_app
 from tests.tasks.e2e.conftest import running, waiting
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("bus")]
+pytestmark = pytest.mark.usefixtures("bus")
 
 LEASE = 5
 

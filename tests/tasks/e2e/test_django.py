@@ -1,12 +1,9 @@
 """Runs the tasks of the Django project in ``shop/`` with a real worker."""
 
-import pytest
-
 from tests.support.waiting import eventually_sync
 from tests.tasks.e2e.conftest import running, waiting
 
 
-@pytest.mark.slow
 def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path, capfd):
     def manage(*arguments):
         variables = {"DJANGO_SETTINGS_MODULE": "shop.settings", "PYTHONUNBUFFERED": ""}

@@ -3,8 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
 TESTS = """
 import django.conf, pytest
 django.conf.settings.configure(TASKS={"default": {"BACKEND": "holdfast.integrations.django.Backend"}})
@@ -20,7 +18,6 @@ def test_enqueue(holdfast_bus, turn):
 """
 
 
-@pytest.mark.slow
 def test_each_test_enqueues_at_its_own_broker(tmp_path):
     (tmp_path / "test_shop.py").write_text(TESTS)
     command = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "-p", "holdfast.testing.fixtures"]

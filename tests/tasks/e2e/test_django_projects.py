@@ -49,7 +49,6 @@ def run(*command, cwd=HERE):
 
 
 @pytest.mark.release(but=["postgresql"])
-@pytest.mark.slow
 @pytest.mark.parametrize("database", ["postgresql", "sqlite"], indirect=True)
 def test_the_project_passes_its_own_tests(database):
     run(sys.executable, *CASES)
@@ -88,7 +87,6 @@ def test_the_recipe_for_django_tenants_works(python_with_django_6, database):
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_a_command_can_import_models_only_through_manage_py(bus, endpoint):
     def check(*command):
         arguments = [sys.executable, "-m", *command, "schema", "check", "checked", "ledger.handlers:Opened"]
@@ -124,7 +122,6 @@ def wait_until_booked(bus, value):
     eventually_sync(lambda: [each.value.decode() for each in bus.replay("booked")], lambda all: value in all)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("database", ["postgresql"], indirect=True)
 def test_the_worker_runs_relay_handlers_and_tasks_and_survives_a_restart_of_the_database(
     bus, manage, postgres

@@ -62,7 +62,6 @@ async def test_every_broker_names_the_leader_and_its_links(
         assert vars(await said(caplog, "link to n3 lost", times=2))["peer"] == "n3"
 
 
-@pytest.mark.slow
 async def test_a_full_quota_is_logged_once_and_so_is_its_end(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

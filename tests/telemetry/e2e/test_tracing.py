@@ -153,7 +153,6 @@ async def test_an_event_has_one_trace(
     assert sorted(attempts) == [0, 0, 1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ratio", [0.01, 0.1])
 async def test_sampling_keeps_whole_traces_or_nothing(
     ratio: float, tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch

@@ -144,7 +144,6 @@ async def test_a_schedule_ticks_until_it_is_deleted():
             await bus.schedule("noon")
 
 
-@pytest.mark.slow
 async def test_timers_outlast_a_restart_of_a_real_broker(tmp_path):
     async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
         await bus.create_topic("mail", partitions=1)
@@ -169,7 +168,6 @@ async def test_timers_outlast_a_restart_of_a_real_broker(tmp_path):
         assert ticks == list(range(ticks[0], ticks[-1] + 1, 1_000_000))
 
 
-@pytest.mark.slow
 async def test_commands_search_delayed_records_and_act_on_a_schedule(tmp_path, capsys):
     async with single(tmp_path) as (broker, _), holdfast.connect(broker.client_address) as bus:
 
@@ -268,7 +266,6 @@ async def test_gauges_show_the_timers_of_a_topic(tmp_path):
         assert 'holdfast_timers_overdue_seconds{topic="mail"} 0.0' in shown
 
 
-@pytest.mark.slow
 async def test_a_restore_counts_and_keeps_timers(tmp_path, monkeypatch):
     async with single(tmp_path / "old") as (broker, _), holdfast.connect(broker.client_address) as bus:
         await bus.create_topic("mail")
@@ -293,7 +290,6 @@ async def test_a_restore_counts_and_keeps_timers(tmp_path, monkeypatch):
         assert (await bus.delayed("mail"), await bus.schedules()) == ([waiting], [schedule])
 
 
-@pytest.mark.slow
 @pytest.mark.not_with_secure("starts released brokers")
 @pytest.mark.parametrize("upgraded", [False, True])
 async def test_below_level_4_a_delay_is_refused_and_not_dropped(tmp_path, upgraded):

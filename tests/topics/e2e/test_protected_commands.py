@@ -3,10 +3,6 @@
 import re
 import shlex
 
-import pytest
-
-pytestmark = pytest.mark.slow
-
 
 def test_a_refusal_names_the_command_that_removes_the_protection(holdfast):
     assert "protected" in holdfast("topic", "create", "books", "--protected").stdout

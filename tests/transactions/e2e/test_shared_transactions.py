@@ -212,7 +212,6 @@ async def test_concurrent_calls_of_a_handler_share_commits_and_store_no_floors(r
     assert floors == []
 
 
-@pytest.mark.slow
 async def test_writes_go_to_the_leader_and_a_follower_relays_them_if_it_must(tmp_path, sent):
     async with three(tmp_path) as (brokers, clients):
         leader, follower, _ = [brokers[n].client_address for n in await leader_first(clients)]

@@ -88,7 +88,6 @@ async def test_transactions_through_followers_are_deduplicated(tmp_path: Path) -
         assert await clients[here].replay("out") == [b"a", b"c"]
 
 
-@pytest.mark.slow
 async def test_a_transaction_with_a_session_is_forwarded_to_the_leader(tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):
         leader, here, _ = await leader_first(clients)
@@ -209,7 +208,6 @@ async def test_the_synchronous_client(tmp_path: Path) -> None:
 # -- dead letters ------------------------------------------------------------------
 
 
-@pytest.mark.slow
 async def test_dead_letters_through_any_node(tmp_path: Path) -> None:
     async with three(tmp_path) as (brokers, clients):
         _, here, there = await leader_first(clients)
@@ -264,7 +262,6 @@ async def copy(bus: holdfast.Client, member: holdfast.Membership, until: int, se
             return
 
 
-@pytest.mark.slow
 async def test_members_consume_by_their_leases(tmp_path: Path) -> None:
     """Through followers: the stream is piped, the transaction passed on."""
     async with three(tmp_path) as (_, clients):
@@ -297,7 +294,6 @@ async def test_members_consume_by_their_leases(tmp_path: Path) -> None:
             assert [part.floor for part in group.partitions] == [60]
 
 
-@pytest.mark.slow
 async def test_members_copy_each_record_once_across_a_leader_change(tmp_path: Path) -> None:
     """Each record is copied once, though its transaction's answer may be lost with the leader."""
     async with three(tmp_path) as (brokers, clients):

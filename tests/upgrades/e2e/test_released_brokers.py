@@ -19,7 +19,6 @@ from holdfast.errors import FailedPreconditionError
 from tests.support.waiting import eventually, eventually_sync
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.not_with_secure("starts released brokers"),
     pytest.mark.usefixtures("released_tree"),
 ]

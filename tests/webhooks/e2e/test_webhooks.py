@@ -252,7 +252,6 @@ def test_mistakes_are_named_but_not_quoted(wrong):
     assert "hidden" not in f"{raised.value} {raised.value.__context__}"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("receiver", ["https"], indirect=True)
 async def test_the_command_pushes_until_the_endpoint_is_gone(
     holdfast, endpoint, receiver, tmp_path, monkeypatch

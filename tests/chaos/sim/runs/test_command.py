@@ -37,7 +37,6 @@ def test_seeds_that_pass(capsys: pytest.CaptureFixture[str]) -> None:
     assert last_line(capsys.readouterr().out) == (2, 0)
 
 
-@pytest.mark.slow
 def test_a_single_seed_gives_its_trace_and_its_timeline(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seed", "3", "--timeline"]) == 0
     printed = capsys.readouterr().out
@@ -102,7 +101,6 @@ def test_a_failing_plan_is_shrunk_and_the_result_can_be_run(
     assert last_line(capsys.readouterr().out) == (1, 0)
 
 
-@pytest.mark.slow
 def test_an_unknown_bug_or_unreadable_plan_is_reported(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
@@ -121,7 +119,6 @@ def test_names_of_planted_bugs_one_a_line(capsys: pytest.CaptureFixture[str]) ->
 
 
 @pytest.mark.release
-@pytest.mark.slow
 def test_a_seed_gives_the_same_trace_in_every_process() -> None:
     """Also where hashes of strings differ."""
     printed = []

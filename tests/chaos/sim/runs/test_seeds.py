@@ -38,13 +38,11 @@ def test_fixed_seeds(seed: int) -> None:
 
 
 @pytest.mark.release(but=[str(number) for number in range(10)])
-@pytest.mark.slow
 @pytest.mark.parametrize("number", range(80))
 def test_fresh_seeds(number: int) -> None:
     check_seed(SEED + number)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("plans", ONCE_FAILED)
 def test_plans_that_once_failed_pass(plans: list[Plan]) -> None:
     for plan in plans:
