@@ -73,6 +73,15 @@ def test_the_same_seed_gives_the_same_trace() -> None:
     assert run(plan).trace == run(plan).trace
 
 
+def _is_found(promises, seeds):
+    """Run the seeds until one of them breaks one of these promises."""
+    return any(
+        violation.promise in promises
+        for seed in seeds
+        for violation in run(replace(make_plan(seed, changes=False), guests=("workers",))).violations
+    )
+
+
 def test_the_checker_finds_a_leader_that_ignores_claims(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without claims, a new leader gives a second member the records that the first still handles."""
 
@@ -80,12 +89,7 @@ def test_the_checker_finds_a_leader_that_ignores_claims(monkeypatch: pytest.Monk
         return []
 
     monkeypatch.setattr(Flow, "hold", hold)
-    found = {
-        violation.promise
-        for seed in (13, 32, 57)
-        for violation in run(replace(make_plan(seed, changes=False), guests=("workers",))).violations
-    }
-    assert found & {"key-overlap", "partition-order"}
+    assert _is_found({"key-overlap", "partition-order"}, (13, 32, 57))
 
 
 def test_the_checker_finds_attempts_that_are_not_stored(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -96,9 +100,4 @@ def test_the_checker_finds_attempts_that_are_not_stored(monkeypatch: pytest.Monk
         stock(w, flow, offset, msgspec.structs.replace(row, attempts=0))
 
     monkeypatch.setattr(retries, "write", write)
-    found = {
-        violation.promise
-        for seed in SEEDS
-        for violation in run(replace(make_plan(seed, changes=False), guests=("workers",))).violations
-    }
-    assert "attempts-regress" in found
+    assert _is_found({"attempts-regress"}, SEEDS)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import shlex
+from functools import cache
 from typing import NamedTuple
 
 import pytest
+from typer.main import get_command
 
 import holdfast
 from holdfast.cli.framework import session
-from holdfast.cli.run import run
+from holdfast.cli.run import command_tree, run
 from holdfast.testing import TestBus
 
 
@@ -35,6 +37,15 @@ class Commands:
         printed = Printed(*self._capsys.readouterr(), questions)
         assert found == status, printed
         return printed
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _commands_built_once():
+    """Reuse the commands that Typer has built, because building them takes longer than running one."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("holdfast.cli.run.command_tree", cache(command_tree))
+        patch.setattr("typer.testing._get_command", cache(get_command))
+        yield
 
 
 @pytest.fixture

@@ -26,10 +26,6 @@ def _plan(seed: int) -> Plan:
     return replace(make_plan(seed, changes=False), guests=("transactors",))
 
 
-def _found(*seeds: int) -> set[str]:
-    return {violation.promise for seed in seeds for violation in run(_plan(seed)).violations}
-
-
 @pytest.mark.parametrize("seed", SEEDS)
 def test_transactions_keep_their_guarantees_under_faults(seed: int) -> None:
     assert run(_plan(seed)).violations == ()
@@ -77,4 +73,5 @@ def test_the_checker_finds_records_that_only_the_broker_counts_as_leased(
 ) -> None:
     """The records lie behind one that the member released, unaware that its transaction had committed."""
     monkeypatch.setattr(OrderedFlow, "nack", Flow.nack)
-    assert "worker-stuck" in _found(12, 15, 18, 30)
+    found = (violation.promise for seed in (12, 15, 18, 30) for violation in run(_plan(seed)).violations)
+    assert "worker-stuck" in found
