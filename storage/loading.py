@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import islice
 
 from holdfast.storage import archive, journal, partitions
@@ -26,7 +27,7 @@ def load_ahead(r: Reader, cold: ColdRead) -> None:
         r.load(Table.INDEX, [(partitions.key_at(*at), 0, WHOLE)])
         partitions.index_at(r, *at)  # The row may be the last of the previous page.
     elif cold.need is Need.INDEX_SCAN:
-        deque(islice(partitions.rows_from(r, *at), _ROWS_AHEAD // 4), maxlen=0)
+        _load_index(r, *at, _ROWS_AHEAD // 4)
     else:
         r.load(Table.JOURNAL, _batches_from(r, *at))
 
@@ -38,11 +39,20 @@ def load_all(r: Reader, table: Table, places: Sequence[Place]) -> None:
         done += r.load(table, places[done:])
 
 
+def _load_index(r: Reader, topic_id: int, partition: int, offset: int, rows: int) -> None:
+    """Load the next index rows of a partition. A scan reads ahead, and one of keys decodes nothing."""
+    start, stop = (partitions.key_at(topic_id, partition, at) for at in (offset, _NO_END))
+    deque(islice(r.scan_keys(Table.INDEX, start, stop), rows), maxlen=0)
+
+
 def _batches_from(r: Reader, topic_id: int, partition: int, offset: int) -> Iterator[Place]:
     """Yield the places of the next batches. A long run is read by column, which is far quicker."""
     done = 0
     while done < _ROWS_AHEAD:
-        packed = partitions.packed_rows(r, topic_id, partition, offset, _NO_END, done) if done else []
+        read_packed = partial(partitions.packed_rows, r, topic_id, partition, offset, _NO_END, done)
+        if not (packed := read_packed()) and done:
+            _load_index(r, topic_id, partition, offset, done)
+            packed = read_packed()
         if packed:
             columns = IndexColumns(packed)
             yield from columns.places()

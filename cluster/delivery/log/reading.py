@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from holdfast.cluster.delivery.log.slices import Slice, fetching_within, join_following, may_lie_in
+from holdfast.cluster.delivery.log.slices import LONG_RUN, Slice, fetching_within, join_following, may_lie_in
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import StorageError, UnknownTopicError
 from holdfast.records import BatchCutter, decode_batch, uncompressed_size
@@ -53,6 +53,15 @@ class Step:
     #: If true, the step reached the end of the time window, and no more records will follow.
     finished: bool = False
 
+    @property
+    def ends_in_long_run(self) -> bool:
+        """Tell whether many batches that can be joined probably follow."""
+        # A step on cold data is too short for a long run, so it is enough that one join has filled it.
+        is_one_join = len(self.slices) == 1 and self.slices[0].joined and not self.slices[0].row.removed
+        if is_one_join and self.end_offset - self.next_offset >= LONG_RUN:
+            return True
+        return any(item.is_long_run for item in self.slices)
+
 
 def read_step(
     reader: Reader,
@@ -81,7 +90,7 @@ def read_step(
         max_rows: bound on index rows looked at.
         with_blanks: give a batch that has lost records as it is stored, with blank records in their place.
         joins: give consecutive small batches as one slice.
-        in_long_run: the last step had a slice that ``is_long_run``. This affects only the speed of joins.
+        in_long_run: the last step ``ends_in_long_run``. This affects only the speed of joins.
         stops_at_gap: end the step before a gap of the archive, and raise ``GapError`` at the gap.
 
     Raises:

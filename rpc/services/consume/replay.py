@@ -480,7 +480,7 @@ class _Reading:
         if step.start_offset > cursor.offset and not self._finished(cursor):
             raise out_of_range(cursor.ref, cursor.offset, step.start_offset, step.end_offset)
         cursor.log_end = step.end_offset
-        cursor.in_long_run = any(item.is_long_run for item in step.slices)
+        cursor.in_long_run = step.ends_in_long_run
         used = step.bytes
         if self._decoder is None:
             parts, _ = batches_field(cursor.ref.topic, step.slices)
