@@ -509,6 +509,11 @@ def dropped(r: Reader, limit: int) -> list[bytes]:
     return [key.removeprefix(_DROPPED) for key in listed]
 
 
+def count_dropped(r: Reader) -> int:
+    """Count the rows that wait for their deletion, without reading their list."""
+    return r.count(Table.META) - sum(1 for _ in meta_without_dropped(r)) - 1 if has_dropped(r) else 0
+
+
 def delete_dropped(w: Writer, keys: Iterable[bytes]) -> None:
     """Delete listed rows, and take them off the list."""
     base = _U64.pack(_read_base(w)[0])

@@ -150,6 +150,7 @@ class BrokerGauges:
     status_waiting: int = 0
     spent_turns: int = 0
     stalls: int = 0
+    dropped_entries: int = 0
     read_wait_s: float = 0.0
     reads: int = 0
     large_write_s: float = 0.0
@@ -352,6 +353,13 @@ GAUGES = (
         "By",
         "Free bytes on the file system of this broker's data directory",
         lambda g: g.disk_free_bytes,
+    ),
+    Gauge(
+        "holdfast.storage.pending_deletions",
+        "{entry}",
+        "Unused log entries that are not in memory, and that this broker has yet to delete",
+        (),
+        lambda g: (((), g.dropped_entries),),
     ),
     Gauge(
         "holdfast.storage.read_wait",

@@ -33,7 +33,17 @@ from holdfast.rpc.telemetry.gauges import (
     TopicsMoment,
     TopicTimers,
 )
-from holdfast.storage import archive, changes, delayed, erasures, idempotency, lineage, partitions, topics
+from holdfast.storage import (
+    archive,
+    changes,
+    delayed,
+    erasures,
+    idempotency,
+    journal,
+    lineage,
+    partitions,
+    topics,
+)
 from holdfast.storage import groups as group_rows
 from holdfast.storage.port import Reader, Store, Table
 from holdfast.v1 import replays_pb2, routes_pb2
@@ -147,6 +157,7 @@ def read_gauges(
         groups=moment,
         topics=of_topics,
         idempotency_entries=known,
+        dropped_entries=_read_or(store, journal.count_dropped, 0),
         limits=_read_or(store, _limits, ()) if leading else (),
         unlisted_bytes=_read_or(store, lambda reader: changes.totals(reader).size, 0),
         running_erasures=running_erasures,

@@ -37,7 +37,7 @@ def store(stores):
     for index in reversed(range(2, 22)):
         references.release(store.writer(), index, 1, 0)
     store.commit()
-    assert len(journal.dropped(store.writer(), 100)) > 15
+    assert journal.count_dropped(store.writer()) == len(journal.dropped(store.writer(), 100)) > 15
     return store
 
 
