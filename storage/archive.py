@@ -132,6 +132,15 @@ def waiting_for_disk(r: Reader) -> Reader:
     return cast(Reader, _WithChunks(r, r.chunks, None))
 
 
+def only_cached(r: Reader) -> Reader:
+    """Return a view like ``outline`` that raises ``NotLoadedError`` at a cold row, in any thread."""
+
+    def refuse(cold: ColdRead) -> None:
+        raise NotLoadedError(cold)
+
+    return cast(Reader, _WithChunks(r, None, refuse))
+
+
 def without_fetches(r: Reader) -> Reader:
     """Return a view like ``outline`` for a caller that repeats its step after cold rows have been loaded."""
     return with_chunks(r, None)

@@ -8,7 +8,7 @@ the log, so every replica expires the same entries.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 import msgspec
@@ -101,6 +101,11 @@ def expired_keys(r: Reader, now_us: int, limit: int) -> list[bytes]:
 def keys_from(r: Reader, topic_id: int, digest: bytes) -> Iterator[bytes]:
     """Yield the keys of a topic's entries in ``Table.MARKS``, from a digest on."""
     return r.scan_keys(Table.MARKS, _KEY.pack(topic_id, digest), _KEY.pack(topic_id + 1, NO_DIGEST))
+
+
+def age_keys(r: Reader, keys: Iterable[bytes]) -> list[bytes]:
+    """Return the keys in ``Table.MARK_AGES`` of the entries with these keys in ``Table.MARKS``."""
+    return [value[: _EXPIRY.size] + key for key in keys if (value := r.get(Table.MARKS, key))]
 
 
 def topic_of(key: bytes) -> int:

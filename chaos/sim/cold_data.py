@@ -10,14 +10,14 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
-from holdfast import GroupDefinition, Nack
+from holdfast import BacklogLimit, GroupDefinition, Nack
 from holdfast.chaos.sim.cluster import SimNode
 from holdfast.chaos.sim.replicas import differing_rows
 from holdfast.chaos.sim.restores import Restores
 from holdfast.client.client import Client
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.rpc.runtime.loading import LOADED_S
-from holdfast.storage import journal, topics
+from holdfast.storage import cursors, journal, topics
 from holdfast.storage.port import Table
 
 #: Each record has a log entry of its own, so one step that read them all would wait twice too long.
@@ -142,6 +142,37 @@ async def _seek(run: ColdData, bus: Client) -> None:
     run.expect(await _received(bus, name))
 
 
+async def _lags(run: ColdData, bus: Client) -> None:
+    """Ask in every way for the place of groups that have never run, in many partitions."""
+    await bus.create_topic("unread", partitions=_RECORDS)
+    await bus.publish_many("unread", _VALUES, _VALUES)
+    for name in ("unread", "deleted"):
+        await bus.create_group(name, GroupDefinition(topics=["unread"], start=_LONG_AGO))
+    await bus.update_topic("unread", backlog=[BacklogLimit("unread", max_records=1)])
+    calls: list[Callable[[str], Awaitable[object]]] = [
+        *(bus.lag, bus.diagnose_group, bus.stuck_records, bus.group_position, bus.topic),
+        lambda topic: bus.publish(topic, b""),
+        lambda _: bus.delete_group("deleted"),
+        bus.delete_topic,
+    ]
+    for call in calls:
+        await run.evict()
+        await call("unread")
+
+
+async def _parked(run: ColdData, bus: Client) -> None:
+    """List parked records, each of which an erase may have removed."""
+    await bus.create_topic("parked", partitions=_RECORDS)
+    keys = [f"k{number}" for number in range(2 * _RECORDS)]
+    await bus.publish_many("parked", 2 * _VALUES, keys)
+    await bus.create_group("parked", GroupDefinition(topics=["parked"], ordering="none"))
+    while records := await bus.receive("parked", max_records=_RECORDS, wait=1):
+        await bus.settle(nacks=[Nack(each.token, kind="reject") for each in records])
+    await bus.erase(["parked"], keys[_RECORDS:])
+    await run.evict()
+    run.expect([len(await bus.retries("parked"))], [_RECORDS])
+
+
 async def _redrive(run: ColdData, bus: Client) -> None:
     await run.fill(bus, "failing")
     await bus.create_topic("dead")
@@ -174,6 +205,15 @@ async def _keys(run: ColdData, bus: Client) -> None:
         await run.evict()
     run.expect(await _values(bus, "keyed"), (b"%d" % key for key in range(keys.stop)))
     await run.until(lambda node: len(node.store.keys(Table.MARKS)) < _IDEMPOTENCY_KEYS // 2)
+
+
+async def _shortened_keys(run: ColdData, bus: Client) -> None:
+    await bus.create_topic("shortened", idempotency_ttl="1h")
+    for key in range(_RECORDS):
+        await bus.publish("shortened", b"", idempotency_key=str(key))
+    await run.evict()
+    await bus.change_topic("shortened", idempotency_ttl="10m")
+    await run.until(lambda node: cursors.shortening(node.store.writer()) is None)
 
 
 async def _follower(run: ColdData, bus: Client, *, is_wiped: bool) -> None:
@@ -242,6 +282,9 @@ READERS: dict[str, _Step] = {
     "catch-up": partial(_follower, is_wiped=False),
     "full-copy": partial(_follower, is_wiped=True),
     "seek": _seek,
+    "lags": _lags,
+    "parked": _parked,
+    "shortened-keys": _shortened_keys,
 }
 REMOVERS: dict[str, _Step] = {
     "erase": _erase,

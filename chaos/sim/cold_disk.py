@@ -26,7 +26,7 @@ _READ_S, _READS_AT_ONCE = 0.001, 16
 _IOPS = 3_000
 LONGEST_WAIT_S = 0.05
 #: Rows share a page if their keys differ only in this many of their last bits.
-_PAGE_BITS = {Table.JOURNAL: 0, Table.INDEX: 4, Table.REFS: 1, Table.MARKS: 119}
+_PAGE_BITS = {Table.JOURNAL: 0, Table.INDEX: 4, Table.REFS: 1, Table.MARKS: 119, Table.MARK_AGES: 160}
 
 _NEVER, _ALWAYS = (0.0, 0.0), (0.0, float("inf"))
 
@@ -121,7 +121,7 @@ class ColdDisk(Executor):
 
     def _times(self, page: _Page) -> tuple[float, float]:
         # A real table of few idempotency keys has few pages, so a page exists only from its first use on.
-        return self._cached.get(page, _ALWAYS if page[0] is Table.MARKS else _NEVER)
+        return self._cached.get(page, _ALWAYS if page[0] in (Table.MARKS, Table.MARK_AGES) else _NEVER)
 
     @property
     def _now(self) -> float:

@@ -10,14 +10,18 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import islice
 
 from google.protobuf.message import DecodeError
 
+from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.state.group_positions import indexed_start, position_in, reading_rules, topics_of
 from holdfast.cluster.state.idempotency import purged_beside
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import HoldfastError
-from holdfast.storage import archive, delayed, idempotency, journal, partitions, topics
+from holdfast.storage import archive, cursors, delayed, groups, idempotency, journal, partitions, topics
 from holdfast.storage.batch_rows import IndexRow
+from holdfast.storage.groups import GroupRow
 from holdfast.storage.idempotency import DIGEST_BYTES
 from holdfast.storage.loading import load_all
 from holdfast.storage.port import FOR_DELETION, Reader, Table
@@ -80,16 +84,18 @@ class Footprint:
 
     def is_cached(self, r: Reader) -> bool:
         """Tell from a sample whether the rows are in memory."""
-        with suppress(*_UNPREDICTABLE):
-            for table, keys in self._rows(r):
-                if not all(r.is_cached(table, key, 0, FOR_DELETION) for key in keys[::_ONE_IN]):
-                    return False
-        return True
+        rows = self._rows(archive.only_cached(r))
+        try:
+            return all(
+                r.is_cached(table, key, 0, FOR_DELETION) for table, keys in rows for key in keys[::_ONE_IN]
+            )
+        except _UNPREDICTABLE as error:
+            return not isinstance(error, archive.NotLoadedError)
 
     def load(self, r: Reader) -> None:
         """Wait until the rows are in memory."""
         with suppress(*_UNPREDICTABLE):
-            for table, keys in self._rows(r):
+            for table, keys in self._rows(archive.outline(r)):
                 load_all(r, table, [(key, 0, FOR_DELETION) for key in sorted(keys)])
 
     def _add(self, op: log_pb2.Op) -> None:
@@ -103,6 +109,7 @@ class Footprint:
             self._names += [(each.topic_id, each.name) for each in op.transact.delays]
         elif kind == "expire_marks":
             self._expiring += _STEP_ROWS
+            self._others.append(op)
         elif kind == "fire":
             self._names += [(op.fire.append.topic_id, each.name) for each in op.fire.delayed]
         else:
@@ -118,7 +125,6 @@ class Footprint:
             self._expiring += purged_beside(len(digests) // DIGEST_BYTES)
 
     def _rows(self, r: Reader) -> _Rows:
-        r = archive.outline(r)
         if self.has_keys:
             yield Table.MARKS, self._keys
         if self.expires_keys:
@@ -128,6 +134,32 @@ class Footprint:
             yield Table.DELAYED, delayed.record_keys(r, self._names)
         for op in self._others:
             yield from _removed_batches(r, op)
+            if op.HasField("expire_marks") and (position := cursors.shortening(r)) is not None:
+                shortened = islice(idempotency.keys_from(r, *position), _STEP_ROWS)
+                yield Table.MARK_AGES, idempotency.age_keys(r, shortened)
+            _find_starts(r, op)
+
+
+def _find_starts(r: Reader, op: log_pb2.Op) -> None:
+    """Repeat an operation's searches for the start of groups that begin at a time or a cut.
+
+    Each row of a binary search decides on the next one, so these rows cannot be named beforehand.
+    """
+    if name := op.put_group.group or op.delete_group.group or op.seek_group.group:
+        if definition := _searching_definition(r, name):
+            position_in(r, name, topics_of(r, name, definition), indexed_start)
+    elif op.HasField("delete_topic") and (topic := topics.find(r, op.delete_topic.name)) is not None:
+        for name in groups.list_groups(r, "", StateLimits().scan_rows):
+            if (definition := _searching_definition(r, name)) and definition.reads(topic.name):
+                position_in(r, name, [topic], indexed_start)
+
+
+def _searching_definition(r: Reader, group: str) -> Definition | None:
+    """Return the definition of a group that has never run, if it starts at a time or a cut."""
+    definition, has_run = reading_rules((groups.read(r, group) or GroupRow()).definition)
+    if definition is None or has_run or (definition.start_us is None and definition.start_cut is None):
+        return None
+    return definition
 
 
 def _removed_batches(r: Reader, op: log_pb2.Op) -> _Rows:

@@ -89,7 +89,7 @@ def is_removed(reader: Reader, place: PlaceById, state: PartitionState | None) -
     """
     if state is None or place[2] >= state.rewrites.removed_below:
         return False
-    return not partitions.has_record(archive.outline(reader), *place)
+    return not partitions.has_record(archive.without_fetches(reader), *place)
 
 
 def _floor_and_state(

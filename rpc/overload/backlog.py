@@ -24,12 +24,14 @@ from holdfast.rpc.node.events import PublishShed
 from holdfast.rpc.overload.backlog_watch import LONGEST_PAUSE_MS, SLOW_FROM, WatchedTopic
 from holdfast.rpc.overload.waiting import WaitingRoom
 from holdfast.storage import topics
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Store
 from holdfast.storage.topics import TopicRow
 
 #: One step reads this many rows, in about 2 ms. Reading may take ``_SHARE`` of the event loop's time.
 _ROWS = 100
 _SHARE = 0.05
+_ALL_ROWS = 1 << 62
 #: A waiting publish checks at this interval whether it may continue.
 _AGAIN_S = 0.25
 #: A transaction that consumes records is delayed for at most this long.
@@ -201,19 +203,34 @@ class Backlogs:
         started = self.clock.monotonic()
         reading = watched.reading = watched.reading or BacklogReading(watched.topic)
         try:
-            with self._store.read() as reader:
-                done = reading.step(reader, _ROWS)
-        except HoldfastError:
-            # Assume no backlog. Either the store is closing, or a damaged row awaits repair by the scrub.
-            reading.found, done = [], True
+            done = self._step(reading, _ROWS)
+        except NotLoadedError:
+            # The last reading stays in force while a thread waits for the disk.
+            rest = asyncio.get_running_loop().run_in_executor(None, self._step, reading, _ALL_ROWS)
+            rest.add_done_callback(lambda _: self._take(watched, reading))
+            return
         now = self.clock.monotonic()
         watched.next_at = now + (now - started) / _SHARE
         if done:
-            watched.reading = None
-            watched.take(reading.found, now)
+            self._take(watched, reading)
         elif self._watched.get(watched.topic.id) is watched:
             # Continue on a timer, because refused producers may not come back soon to trigger the next step.
             asyncio.get_running_loop().call_later(watched.next_at - now, self._read, watched)
+
+    def _step(self, reading: BacklogReading, rows: int) -> bool:
+        try:
+            with self._store.read() as reader:
+                return reading.step(reader, rows)
+        except NotLoadedError:
+            raise
+        except HoldfastError:
+            # Assume no backlog. Either the store is closing, or a damaged row awaits repair by the scrub.
+            reading.found = []
+            return True
+
+    def _take(self, watched: WatchedTopic, reading: BacklogReading) -> None:
+        watched.reading = None
+        watched.take(reading.found, self.clock.monotonic())
 
 
 def pause_ms(used: float) -> int:

@@ -13,7 +13,7 @@ import logging
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import TypeVar
 
@@ -113,6 +113,21 @@ class Loading:
             self.request(cold, done.set)
             await done.wait()
             loaded.add(cold)
+
+    async def look_up(self, lookups: Callable[[Reader], _T]) -> _T:
+        """Call a function that reads scattered local rows. If one is cold, call it again in a thread.
+
+        ``read`` would begin anew for each of those rows. The function must use nothing but its reader.
+        """
+
+        def attempt() -> _T:
+            with self._store.read() as reader:
+                return lookups(reader)
+
+        with suppress(NotLoadedError):
+            return attempt()
+        # This can take seconds, so it must not occupy a thread for which all readers queue.
+        return await asyncio.to_thread(attempt)
 
     def request(self, missing: Missing, wake: Callable[[], None]) -> HoldfastError | None:
         """Have something loaded, and call ``wake`` once when another read is worth trying.

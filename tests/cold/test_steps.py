@@ -2,14 +2,17 @@
 
 import pytest
 
+from holdfast import GroupDefinition
 from holdfast.chaos.sim.cold_data import READERS, REMOVERS, ColdData
 from holdfast.chaos.sim.cold_disk import ColdView
 from holdfast.chaos.sim.disk import EMPTY_DISK
 from holdfast.chaos.sim.plan import Plan
 from holdfast.chaos.sim.sabotage import NONE
+from holdfast.cluster.delivery.group import lease_recovery
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.disk_reads import DiskReads
 from holdfast.rpc.access.dead_letters import LetterAccess, is_copy_of_origin
+from holdfast.rpc.services.consume import subscribe
 from holdfast.storage import journal
 
 STEPS = [*READERS, *REMOVERS]
@@ -80,3 +83,28 @@ def test_a_redrive_compares_letters_with_their_cold_originals(monkeypatch):
     monkeypatch.setattr(LetterAccess, "redrive_refusal", refusal)
     assert play("redrive") == []
     assert compared == [True] * 120
+
+
+def test_a_worker_that_returns_late_keeps_its_cold_records(monkeypatch):
+    def claiming(start, **limits):
+        start.holding.add(topic="old", base=10, runs=[0, 50])
+        return check_start(start, **limits)
+
+    def noting(*arguments, **options):
+        kept.extend(found := resume(*arguments, **options))
+        return found
+
+    async def step(run, bus):
+        await bus.create_group("g", GroupDefinition(topics=["old"], ordering="key"))
+        await bus.receive("g", max_records=1, wait=1)
+        await run.evict()
+        monkeypatch.setattr(subscribe, "check_start", claiming)
+        async with bus.join("g"):
+            await run.until(lambda _: kept)
+
+    kept, check_start, resume = [], subscribe.check_start, lease_recovery.resume
+    monkeypatch.setattr(lease_recovery, "resume", noting)
+    monkeypatch.setattr("holdfast.chaos.sim.cold_disk.LONGEST_WAIT_S", 0.02)
+    monkeypatch.setitem(READERS, "claims", step)
+    assert play("claims") == []
+    assert [(each.base, list(each.runs)) for each in kept] == [(10, [0, 50])]

@@ -1,20 +1,14 @@
-"""No call about lags looks up the old index rows of many partitions in one step of the event loop."""
+"""The summary of all groups looks up no old index row on the event loop."""
 
 import threading
 
-import pytest
-
 from holdfast import GroupDefinition
-from holdfast.rpc.services.groups.lag_rows import FEW_PARTITIONS
 from holdfast.storage import partitions
 
 PARTITIONS = 100
 
 
-@pytest.mark.parametrize(
-    ("call", "arguments"), [("summary", ()), ("diagnose_group", ("g",)), ("stuck_records", ("g",))]
-)
-async def test_a_thread_is_the_first_to_read_most_partitions(client, test, monkeypatch, call, arguments):
+async def test_a_thread_is_the_first_to_read_each_partition(client, test, monkeypatch):
     await client.create_topic("t", partitions=PARTITIONS)
     await client.publish_many("t", [b"x"] * 1_000, list(map(str, range(1_000))))
     await client.create_group("g", GroupDefinition(topics=["t"]))
@@ -25,6 +19,6 @@ async def test_a_thread_is_the_first_to_read_most_partitions(client, test, monke
         return require_row(reader, topic_id, partition, offset)
 
     monkeypatch.setattr(partitions, "require_row", noting)
-    await getattr(client, call)(*arguments)
+    await client.summary()
     assert len(first_readers) == PARTITIONS
-    assert list(first_readers.values()).count(threading.current_thread()) <= FEW_PARTITIONS
+    assert threading.current_thread() not in first_readers.values()

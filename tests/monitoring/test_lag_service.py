@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from itertools import count
 from typing import Any
 
 import grpc
@@ -121,15 +120,6 @@ async def test_lag_lists_all_groups_except_internal_ones() -> None:
         answer = await ask(served)
         assert (shown(answer), answer.next) == ([("a", "t", 0, 1), ("z", "t", 0, 0)], "")
         assert await refused(ask(served, group="_dead/t")) == ("INVALID_ARGUMENT", "group")
-
-
-async def test_a_page_ends_early_on_a_slow_disk(monkeypatch) -> None:
-    async with Served(make_engine()) as served:
-        await topic(served, "t", 70)
-        await put(served, "g", "t")
-        clock = Fixed(0)
-        monkeypatch.setattr(clock, "monotonic", count().__next__)
-        assert [len(page.lags) async for page in pages(service(served, clock))] == [32, 32, 6]
 
 
 async def test_pages_of_groups() -> None:

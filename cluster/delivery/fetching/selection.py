@@ -59,9 +59,10 @@ class Selection:
         for flow in flows:
             # A new leader can send a suspect only once the cursor has passed it. Advance the cursor now,
             # before other records use up the member's credits.
-            if flow.hides_suspects and (fetch := open_fetch(self._draft, flow)):
+            if flow.hides_suspects:
                 with suppress(NotLoadedError, DamagedRowError):  # ``from_all`` reports these errors.
-                    flow.pass_begun(fetch)
+                    if fetch := open_fetch(self._draft, flow):
+                        flow.pass_begun(fetch)
             if flow.due_suspects(self._holder, self._stamp_us):
                 found.append(flow)
         return found

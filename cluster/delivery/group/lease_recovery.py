@@ -6,7 +6,9 @@ and so gets a new id in each process. Only a static member that returns without 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from itertools import islice
 
 from holdfast.cluster.delivery.fetching.scheduler import Effort, take_up
 from holdfast.cluster.delivery.group import messages
@@ -16,12 +18,19 @@ from holdfast.cluster.delivery.group.context import GroupContext
 from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPartitions
 from holdfast.cluster.delivery.membership.hello import Held
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.common.offset_runs import Range
+from holdfast.storage import archive, rewrites
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.partitions import load_batch, read_state
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
+
+#: The budget of one hello (``Effort``) ends before this many batches.
+_MAX_LOADED = 4_000
 
 
 def give_up(
@@ -84,6 +93,32 @@ def resume(
                     if is_gathering:
                         raise
     return kept
+
+
+def claimed_keys(partitions: GroupPartitions, holding: Iterable[Held]) -> Callable[[Reader], None]:
+    """Return a function that loads the batches whose keys ``resume`` will read. Any thread may call it."""
+    claims = [
+        (partition.key, *claimed)
+        for held in holding
+        if (partition := partitions.named(held.topic, held.partition))
+        and isinstance(partition.flow, KeyedFlow)
+        for claimed in held.ranges
+    ][:_MAX_LOADED]
+
+    def rows(reader: Reader) -> Iterator[IndexRow]:
+        for key, first, end in claims:
+            if state := read_state(reader, *key):
+                yield from rewrites.rows_between(
+                    reader, *key, max(first, state.start_offset), min(end, state.next_offset)
+                )
+
+    def load(reader: Reader) -> None:
+        with suppress(DamagedRowError):  # ``resume`` reports it.
+            for row in islice(rows(archive.without_fetches(reader)), _MAX_LOADED):
+                if row.length and row.chunk is None:
+                    load_batch(reader, row)
+
+    return load
 
 
 def continue_calls(partitions: GroupPartitions, session: Session, now: float) -> None:

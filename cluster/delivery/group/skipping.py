@@ -64,7 +64,7 @@ class Skipping:
         self._failures = FilterFailures(state, settling)
         self._nested = NestedLetters(state, settling)
         #: The searches for removed records that wait for archived chunks.
-        self._searches: dict[PartitionKey, Lookups[tuple[ChunkRow, int, int], list[Range]]] = {}
+        self._searches: dict[PartitionKey, Lookups[tuple[ChunkRow | int, int, int], list[Range]]] = {}
 
     def judges(self, flow: Flow, state: PartitionState) -> bool:
         """Tell whether records from the cursor on may have to be skipped, apart from ``may_be_skipped``."""
@@ -206,9 +206,11 @@ class Skipping:
             for row in rewrites.rows_between(archive.outline(reader), *flow.key, first, min(end, local_start))
             if row.chunk is not None and row.chunk.removed
         ]
-        parts = self._searches.setdefault(flow.key, Lookups()).run(archived, lambda part: between(*part[1:]))
+        # A result is kept only as long as its chunk, or the partition's last rewrite, stays the same.
+        local = [(state.rewrites.changed_at, max(first, local_start), end) for first, end in unsettled]
+        search = self._searches.setdefault(flow.key, Lookups())
+        parts = search.run([*archived, *local], lambda part: between(*part[1:]))
         del self._searches[flow.key]
-        parts += [between(max(first, local_start), end) for first, end in unsettled]
         return [found for part in parts for found in part]
 
     def _store_removed(self, flow: Flow, ranges: list[Range], now: float) -> None:

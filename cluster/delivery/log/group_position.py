@@ -43,8 +43,8 @@ def position_of(reader: Reader, group: str) -> GroupPosition:
     row = groups.read(reader, group)
     if row is None:
         raise unknown_group(group)
-    # The outline fetches nothing from the archive. It can only move a start time back, which is safe.
-    reader = archive.outline(reader)
+    # Without the archive's chunks, a start time can only move back, which is safe.
+    reader = archive.without_fetches(reader)
     return position_in(reader, group, topics_of(reader, group, definition_of(row)), start_of)
 
 

@@ -57,7 +57,7 @@ class LagReader:
     """Reads the lag of groups from one snapshot, and caches topics from one group to the next."""
 
     def __init__(self, reader: Reader) -> None:
-        self._reader = archive.outline(reader)
+        self._reader = archive.without_fetches(reader)
         self._topics: dict[int, TopicRow | None] = {}
         self._all: list[TopicRow] | None = None
         self._matching: dict[tuple[str, ...], list[TopicRow]] = {}

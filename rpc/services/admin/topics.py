@@ -98,9 +98,12 @@ class TopicsService(Service):
             if row is None:
                 raise self._topics.unknown(reader, request.name)
             topic = _describe(reader, row)
-            if row.backlog and not request.to_publish:
-                topic.backlogs.extend(describe_backlogs(reader, row, self._bridge.stamp_us()))
-            return topic
+        if row.backlog and not request.to_publish:
+            now_us = self._bridge.stamp_us()
+            topic.backlogs.extend(
+                await self._node.loading.look_up(lambda reader: list(describe_backlogs(reader, row, now_us)))
+            )
+        return topic
 
     @call("Topics/ListTopics", Free.SERVICE)
     async def list_topics(

@@ -15,6 +15,7 @@ import grpc
 from msgspec.structs import replace
 
 from holdfast.cluster.delivery.events import SessionEnded
+from holdfast.cluster.delivery.group.lease_recovery import claimed_keys
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.results import Progress, Role
 from holdfast.errors import (
@@ -146,6 +147,10 @@ class SubscribeService(Service):
             await access.demand(self._repaired, settings.call_timeout)
             asked = hello.definition or bus_pb2.GroupDefinition(start=hello.start)
             check_member_start(self._store, start.group, start.topics, asked)
+            group = self._node.groups.host().live.groups.get(start.group)
+            # While a new leader waits for its members, it grants their claims before it knows the keys.
+            if hello.holding and group is not None and not group.state.gathering:
+                await self._node.loading.look_up(claimed_keys(group.state.partitions, hello.holding))
             host = self._node.groups.host()
             self._returning.check(start, self._bridge.progress)
         host.look()

@@ -7,7 +7,7 @@ from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.runtime.service import Service, call
-from holdfast.rpc.services.groups.lag_rows import load_lag_rows
+from holdfast.rpc.services.groups.lag_rows import read_with_lags
 from holdfast.v1 import groups_pb2
 
 
@@ -25,9 +25,10 @@ class GroupDiagnosisService(Service):
         """
         check_name(request.name, what="group", field="name")
         await self._bridge.barrier(timeout)
-        await load_lag_rows(self._store, request.name)
         await self._policy.catch_up()
-        return await self._bridge.read_repaired(lambda: self._look(request.name), timeout)
+        return await read_with_lags(
+            self._node, lambda: self._look(request.name), lambda _: [request.name], timeout
+        )
 
     def _look(self, name: str) -> groups_pb2.Diagnosis:
         live = self._node.groups.host().live

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from functools import partial
 from itertools import chain
 
 from holdfast.cluster.delivery.log.lag import FlowLag, Key, LagReader
@@ -10,17 +12,16 @@ from holdfast.cluster.state.group_view import unknown_group
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
-from holdfast.rpc.services.groups.lag_rows import FEW_PARTITIONS
+from holdfast.rpc.services.groups.lag_rows import read_with_lags
 from holdfast.rpc.services.groups.service import page_limit, page_of_groups
 from holdfast.storage import groups, journal
+from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2
 
 #: One answer reads at most this many partitions (21 us each) and ``MAX_ROWS`` rows. It reads them from one
 #: snapshot without yielding, which blocks the event loop for about 10 ms.
 MAX_PARTITIONS = 500
 MAX_ROWS = 5_000
-#: A page also ends after this long, because each partition with an old backlog can cost a read from the disk.
-_MAX_SECONDS = 0.05
 
 
 class GroupLagService(Service):
@@ -57,28 +58,35 @@ class GroupLagService(Service):
             await self._bridge.barrier(timeout)
         await self._policy.catch_up()
         left = max(end - self._clock.monotonic(), 0.0)
-        return await self._bridge.read_repaired(lambda: self._page(request.group, cursor, limit), left)
+        read, names = (
+            partial(self._page, request.group, cursor, limit),
+            partial(_names, request.group, cursor),
+        )
+        return await read_with_lags(self._node, read, names, left)
 
     def _page(self, only: str, cursor: _Cursor, limit: int) -> groups_pb2.GetLagResponse:
-        page, until = _Page(), self._clock.monotonic() + _MAX_SECONDS
+        page = _Page()
         with self._store.read() as reader:
             page.answer.applied_index = journal.read_meta(reader).applied_index
             lags = LagReader(reader)
             if only and not groups.exists(reader, only):
                 raise unknown_group(only)
-            begun = [cursor.group] if cursor.key is not None and groups.exists(reader, cursor.group) else []
-            found = [only] if only else chain(begun, groups.scan_names(reader, cursor.group))
-            names, last = page_of_groups(self._policy, found, limit)
+            names, last = page_of_groups(self._policy, _names(only, cursor, reader), limit)
             for name in names:
                 for lag in lags.group(name, cursor.key if name == cursor.group else None):
-                    if page.partitions and self._full(page, until):
+                    if page.partitions and self._full(page):
                         return page.end(self._bridge.stamp_us(), _Cursor(page.group, page.key))
                     page.add(name, lag)
         return page.end(self._bridge.stamp_us(), _Cursor(last, None) if last else None)
 
-    def _full(self, page: _Page, until: float) -> bool:
-        is_late = page.partitions >= FEW_PARTITIONS and self._clock.monotonic() >= until
-        return is_late or page.partitions >= self.max_partitions or page.looked >= self.max_rows
+    def _full(self, page: _Page) -> bool:
+        return page.partitions >= self.max_partitions or page.looked >= self.max_rows
+
+
+def _names(only: str, cursor: _Cursor, reader: Reader) -> Iterable[str]:
+    """Return the groups from a cursor on, or the one group that a caller has named."""
+    begun = [cursor.group] if cursor.key is not None and groups.exists(reader, cursor.group) else []
+    return [only] if only else chain(begun, groups.scan_names(reader, cursor.group))
 
 
 class _Cursor:

@@ -1,33 +1,41 @@
-"""Loads the rows behind a group's lag, for calls that need the live group and so run on the event loop."""
+"""Loads the rows behind groups' lags, for calls that need live state and so run on the event loop."""
 
 from __future__ import annotations
 
-import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from itertools import islice
+from itertools import chain, islice
+from typing import TypeVar
 
 from holdfast.cluster.delivery.log.lag import LagReader
+from holdfast.errors import UnknownGroupError
+from holdfast.rpc.runtime.node import Node
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.port import Store
+from holdfast.storage.port import Reader
 
-#: One step of the event loop may wait for the old index rows of this many partitions.
-FEW_PARTITIONS = 32
-#: No diagnosis and no search for stuck records reads more partitions.
+_T = TypeVar("_T")
+
+#: No call reads the lag of more partitions.
 _MAX_PARTITIONS = 20_000
 
 
-async def load_lag_rows(store: Store, group: str) -> None:
-    """Read the lag of a group with many partitions in a thread, so that the next reading finds it cached.
+async def read_with_lags(
+    node: Node, read: Callable[[], _T], groups: Callable[[Reader], Iterable[str]], timeout: float
+) -> _T:
+    """Call a function that reads the lags of some groups, as ``read_repaired`` does.
 
-    Raises:
-        UnknownGroupError: there is none of this name.
+    At its first cold row, all rows of those lags are loaded. It would otherwise begin anew for each of them.
     """
 
-    def read(limit: int) -> int:
-        with store.read() as reader:
-            return sum(1 for _ in islice(LagReader(reader).group(group), limit))
+    def load(reader: Reader) -> None:
+        lags = chain.from_iterable(map(LagReader(reader).group, groups(reader)))
+        deque(islice(lags, _MAX_PARTITIONS), maxlen=0)
 
-    # The caller meets the damage too, and has the row repaired.
-    with suppress(DamagedRowError):
-        if read(FEW_PARTITIONS) == FEW_PARTITIONS:
-            await asyncio.to_thread(read, _MAX_PARTITIONS)
+    # The last attempt meets these errors too, and has a damaged row repaired.
+    with suppress(DamagedRowError, UnknownGroupError):
+        with suppress(NotLoadedError):
+            return read()
+        await node.loading.look_up(load)
+    return await node.bridge.read_repaired(read, timeout)

@@ -30,6 +30,22 @@ def _event(request: groups_pb2.RestoreRequest) -> AuditEvent:
     return AuditEvent(action, f"group:{request.group}", request)
 
 
+def _page(
+    request: groups_pb2.ListRetriesRequest, limit: int, reader: Reader
+) -> groups_pb2.ListRetriesResponse:
+    answer = groups_pb2.ListRetriesResponse()
+    group = stored_group(reader, request.group, request.replay)
+    after = find_place(reader, request.after) if request.HasField("after") else None
+    page = waiting(reader, group, after=after, limit=limit, parked_only=request.parked_only)
+    for each in page.found:
+        fill_retry(answer.retries.add(), each.topic, each.place, each.row)
+    if page.after is not None:
+        topic = topics.read(reader, page.after[0])
+        answer.next.topic = "" if topic is None else topic.name
+        answer.next.partition, answer.next.offset = page.after[1:]
+    return answer
+
+
 class GroupRetriesService(Service):
     """Serves ``ListRetries`` and ``Restore`` of ``holdfast.v1.Groups``."""
 
@@ -48,20 +64,10 @@ class GroupRetriesService(Service):
         limit = page_limit(request.limit)
         await self._bridge.barrier(timeout)
         await self._policy.catch_up()
-        answer = groups_pb2.ListRetriesResponse()
-        with self._store.read() as reader:
-            group = stored_group(reader, request.group, request.replay)
-            after = find_place(reader, request.after) if request.HasField("after") else None
-            page = waiting(reader, group, after=after, limit=limit, parked_only=request.parked_only)
-            for each in page.found:
-                retry = answer.retries.add()
-                fill_retry(retry, each.topic, each.place, each.row)
-                if not self._policy.shows(Need("consume", "topic", each.topic)):
-                    hide_errors(retry)
-            if page.after is not None:
-                topic = topics.read(reader, page.after[0])
-                answer.next.topic = "" if topic is None else topic.name
-                answer.next.partition, answer.next.offset = page.after[1:]
+        answer = await self._node.loading.look_up(partial(_page, request, limit))
+        for retry in answer.retries:
+            if not self._policy.shows(Need("consume", "topic", retry.place.topic)):
+                hide_errors(retry)
         return answer
 
     @call("Groups/Restore", on_group("manage"), audit=_event)

@@ -40,6 +40,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.storage import groups, partitions, topics
+from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
 
@@ -117,9 +118,9 @@ class GroupsService(Service):
             return await self._create_at(GroupPosition.parse(request.start_position), op, timeout, event)
         result, _ = await self._node.submit(op, timeout, event)
         if request.start_position:
-            with self._store.read() as reader:
-                if position_of(reader, request.name) != GroupPosition.parse(request.start_position):
-                    result.group.warnings.append(_KEEPS_POSITION)
+            position = await self._node.loading.look_up(lambda reader: position_of(reader, request.name))
+            if position != GroupPosition.parse(request.start_position):
+                result.group.warnings.append(_KEEPS_POSITION)
         return result.group
 
     async def _create_at(
@@ -173,11 +174,14 @@ class GroupsService(Service):
         check_name(request.name, what="group", field="name")
         # A stale position could lie ahead of a group that a seek has moved back.
         await (self._bridge.barrier if request.with_position else self._node.catch_up)(timeout)
-        with self._store.read() as reader:
+
+        def describe(reader: Reader) -> groups_pb2.Group:
             group = group_message(reader, request.name)
             if request.with_position:
                 group.position = str(position_of(reader, request.name))
             return group
+
+        return await self._node.loading.look_up(describe)
 
     @call("Groups/ListGroups", Free.SERVICE)
     async def list_groups(

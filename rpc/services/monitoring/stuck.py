@@ -9,7 +9,7 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
-from holdfast.rpc.services.groups.lag_rows import load_lag_rows
+from holdfast.rpc.services.groups.lag_rows import read_with_lags
 from holdfast.rpc.services.groups.retries import fill_retry, hide_errors
 from holdfast.storage import archive, topics
 from holdfast.storage.archive import NotLoadedError
@@ -37,9 +37,10 @@ class StuckRecordService(Service):
         if request.limit > MAX_RECORDS:
             raise invalid("limit", f"limit is {request.limit}; the maximum is {MAX_RECORDS}")
         await self._bridge.barrier(timeout)
-        await load_lag_rows(self._store, request.group)
         await self._policy.catch_up()
-        return await self._bridge.read_repaired(lambda: self._find(request), timeout)
+        return await read_with_lags(
+            self._node, lambda: self._find(request), lambda _: [request.group], timeout
+        )
 
     def _find(self, request: pb.ListStuckRecordsRequest) -> pb.ListStuckRecordsResponse:
         live = self._node.groups.host().live
