@@ -12,7 +12,7 @@ from holdfast.storage.memory_store import MemoryStore
 
 @pytest.mark.parametrize(
     ("is_busy", "row_s", "fewest", "most"),
-    [(False, 1e-4, 4096, 4096), (True, 1e-4, 50, 113), (True, 1e-6, 4096, 4096), (True, 1, 32, 32)],
+    [(False, 1e-4, 4096, 4096), (True, 5e-5, 200, 500), (True, 1e-6, 1024, 1024), (True, 1, 128, 128)],
 )
 def test_steps_shrink_only_while_they_are_slow_and_the_disk_is_needed(is_busy, row_s, fewest, most):
     sizes = []

@@ -15,8 +15,9 @@ from holdfast.rpc.runtime.loading import Loading
 
 _T = TypeVar("_T")
 
-_STEP_S = 0.01
-_FEWEST_ROWS, _FIRST_ROWS = 32, 128
+_STEP_S = 0.02
+#: A step with fewer rows is hardly quicker, because it spends most of its time on finding its first row.
+_FEWEST_ROWS, _MOST_ROWS = 128, 1_024
 
 
 class ReplayPace:
@@ -24,15 +25,15 @@ class ReplayPace:
 
     def __init__(self, loading: Loading, clock: Clock, max_rows: int) -> None:
         self._loading, self._clock, self._max_rows = loading, clock, max_rows
-        self._rows = _FIRST_ROWS
+        self._rows = _FEWEST_ROWS
 
     def step(self, read: Callable[[int], _T]) -> _T:
         """Call a function with the number of index rows that it may read."""
         if not self._loading.is_busy:
             return read(self._max_rows)
-        began, rows = self._clock.monotonic(), min(self._rows, self._max_rows)
+        began, rows = self._clock.monotonic(), min(self._rows, self._max_rows, _MOST_ROWS)
         result = read(rows)
         # A quick step may only have run out of cached rows, so the size grows more slowly than it shrinks.
         is_long = self._clock.monotonic() - began > _STEP_S
-        self._rows = max(rows // 2 if is_long else rows + rows // 8, _FEWEST_ROWS)
+        self._rows = max(rows // 2 if is_long else rows + rows // 4, _FEWEST_ROWS)
         return result
