@@ -8,7 +8,7 @@ import pytest
 
 from holdfast import Record, WorkerState, subscriber
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.handlers.slots import HUNG_SECONDS
+from holdfast.client.handlers.slots import HEAD_START, HUNG_SECONDS
 from holdfast.testing.clock import VirtualClock
 from tests.support.waiting import eventually
 
@@ -38,10 +38,13 @@ async def worker():
         await tasks[1]
 
     live = Runner(handle, member, timers=clock)
-    replay = Runner(handle, FakeConnection([record(REPLAYED)]), timers=clock, live=live)
+    replayed = FakeConnection([record(REPLAYED)])
+    replay = Runner(handle, replayed, timers=clock, live=live)
     tasks = [asyncio.create_task(runner.run()) for runner in (live, replay)]
     await eventually(began.is_set, interval=0.001)
-    yield SimpleNamespace(live=live, member=member, over=over, advance=advance, end_replay=end_replay)
+    yield SimpleNamespace(
+        live=live, member=member, replayed=replayed, over=over, advance=advance, end_replay=end_replay
+    )
     over.set()
     replay.abort()
     live.abort()
@@ -70,3 +73,12 @@ async def test_live_records_are_left_to_other_workers_until_the_call_ends(worker
     member.deliver(record(2))
     await member.until(2)
     assert member.outcomes == {1: "release", 2: "ack"}
+
+
+async def test_live_records_return_before_the_replay_does(worker):
+    await worker.advance(TIMEOUT)
+    worker.over.set()
+    await eventually(lambda: "resume" in worker.member.flow, interval=0.001)
+    assert worker.replayed.flow == ["pause"]
+    await worker.advance(HEAD_START)
+    assert worker.replayed.flow == ["pause", "resume"]
