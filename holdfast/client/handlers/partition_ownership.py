@@ -85,26 +85,26 @@ class PartitionOwnership:
             self._revoking[partition] = until
 
     def part(
-        self, busy: Callable[[], Collection[PartitionId]], now: float, out: list[Decision]
+        self, running: Callable[[], Collection[PartitionId]], now: float, out: list[Decision]
     ) -> list[PartitionId]:
         """Let go of the revoked partitions that are idle or overdue, and return them.
 
+        A partition stays while records wait in it that cannot be released. If it becomes overdue meanwhile,
+        it stays until a new assignment takes it, because the broker may have withdrawn the handover.
+
         Args:
-            busy: returns the partitions that are still in use.
+            running: returns the partitions that have running calls.
         """
         if not self._revoking:
             return []
-        if self._keeps and min(self._revoking.values()) <= now:
-            # The broker may have withdrawn an overdue handover, and waiting records cannot be released.
-            # Therefore their partition stays until a new assignment takes it.
-            waiting = {job.record[:2] for job in self._queues}
-            self._revoking = {
-                each: until for each, until in self._revoking.items() if until > now or each not in waiting
-            }
-        working = busy()
-        gone = [each for each, until in self._revoking.items() if each not in working or until <= now]
-        for partition in gone:
-            self._revoke(partition, self._revoking[partition], out)
+        waiting = {job.record[:2] for job in self._queues} if self._keeps else ()
+        working, gone = running(), []
+        for partition, until in list(self._revoking.items()):
+            if partition not in waiting and (partition not in working or until <= now):
+                self._revoke(partition, until, out)
+                gone.append(partition)
+            elif until <= now:
+                del self._revoking[partition]
         return gone
 
     def _assign(self, partitions: list[PartitionId], out: list[Decision]) -> None:
