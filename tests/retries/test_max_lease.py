@@ -1,11 +1,12 @@
-"""``max_lease`` ends a call that hangs, and no call that has only waited in the prefetch."""
+"""``max_lease`` fails the record of a call that hangs, and no record that has only waited in the prefetch."""
 
 import logging
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
-from holdfast import GroupDefinition, Record, Retry, subscriber
+from holdfast import Breaker, GroupDefinition, Record, Retry, subscriber
 from holdfast.client.consuming.member_core import MemberCore
 from holdfast.cluster.delivery.partition import flow
 from tests.support.testbus import publish_at_once
@@ -18,7 +19,7 @@ def start(client, test, caplog):
     """Return a function that starts workers, whose calls take the seconds that a function gives."""
     caplog.set_level(logging.ERROR, "holdfast")
 
-    async def start(seconds_of, *, partitions=1, workers=1, attempts=1, **options):
+    async def start(seconds_of, *, partitions=1, workers=1, attempts=1, max_lease=LONGEST, **options):
         await client.create_topic("t", partitions=partitions)
         await client.create_topic("dead")
         ordering = options.get("ordering", "partition")
@@ -27,7 +28,7 @@ def start(client, test, caplog):
             topics="t",
             ordering=ordering,
             semantics=options.get("semantics", "at_least_once"),
-            max_lease=LONGEST,
+            max_lease=max_lease,
             retry=retry,
             dead_letter="dead",
         )
@@ -307,63 +308,148 @@ async def test_no_replayed_record_fails_for_its_wait_behind_a_call_from_before_a
     assert sum(record.replay == "fix" for record in test.calls("g")) == 4 + live
 
 
-@pytest.mark.parametrize("hang", [1.3 * LONGEST, 2.3 * LONGEST])
-@pytest.mark.parametrize("tenant_rate", ["30/m", "3/m"])
-async def test_hanging_retries_and_records_under_a_tenants_rate_take_turns(client, test, hang, tenant_rate):
-    calls = []
+async def set_max_lease(client, seconds):
+    await client.put_group("g", replace((await client.group("g")).definition, max_lease=seconds))
+
+
+@pytest.mark.parametrize("before", [0, 3_600])
+@pytest.mark.parametrize("hangs_already", [False, True])
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+async def test_a_running_worker_follows_a_new_limit(client, test, start, ordering, hangs_already, before):
+    await start(lambda it: 6 * LONGEST if it.offset == 0 else 0, ordering=ordering, max_lease=before)
+    await test.advance(1)
+    if not hangs_already:
+        await set_max_lease(client, LONGEST)
+    await publish_at_once(client, 5, keys=5)
+    await test.advance(1.5 * LONGEST)
+    if hangs_already:
+        await set_max_lease(client, LONGEST)
+    await test.advance(6 * LONGEST)
+    assert [letter.key for letter in test.dead_letters("dead")] == [b"0"]
+    assert sorted(record.offset for record in test.calls("g")) == list(range(5))
+
+
+async def test_a_running_replay_follows_a_new_limit(client, test, start, caplog):
+    await start(lambda it: 60 if it.replay and it.offset == 25 else 1, on_replay="run", max_lease=0)
+    await publish_at_once(client, 30, keys=30)
+    await test.advance(35)
+    await client.start_replay("fix", "g", start="earliest")
+    await test.advance(0.5)
+    await set_max_lease(client, LONGEST)
+    caplog.set_level(logging.WARNING, "holdfast")
+    await test.advance(100)
+    assert [letter.key for letter in test.dead_letters("dead")] == [b"25"]
+    assert "max_lease of 10 s" in caplog.text
+
+
+@pytest.mark.parametrize("after", [0, 3_600])
+async def test_a_running_worker_forgets_a_limit_that_was_lifted(client, test, start, caplog, after):
+    await start(lambda _: 2 * LONGEST)
+    await test.advance(1)
+    caplog.set_level(logging.WARNING, "holdfast")
+    await set_max_lease(client, after)
+    await publish_at_once(client, 2)
+    await test.advance(5 * LONGEST)
+    assert "max_lease" not in caplog.text
+    assert not any((await client.group("g")).redeliveries.values())
+
+
+async def test_the_limit_cancels_no_call(test, start):
+    finished = []
 
     async def handle(record: Record) -> None:
-        calls.append((record.value, record.attempt))
-        await test.clock.sleep(hang if record.value == b"hangs" else 0.3)
+        await test.clock.sleep(3 * LONGEST)
+        finished.append(record.value)
+
+    await start(None, workers=0)
+    test.include(subscriber("t", group="g")(handle))
+    await test.publish("t", b"slow")
+    await test.advance(4 * LONGEST)
+    assert finished == [letter.value for letter in test.dead_letters("dead")] == [b"slow"]
+
+
+async def hang_under_a_rate(client, test, seconds, tenant_rate, *, tenants="a", attempts=3, **options):
+    """Start a worker whose calls hang for one record of each tenant, and return its handler."""
+
+    @subscriber(["t", "u"], group="g", ordering="none", **options)
+    async def handle(record: Record) -> None:
+        await test.clock.sleep(seconds if record.value == b"hangs" else 0.3)
         if record.value == b"hangs":
             raise ValueError("the record's own failure")
 
-    retry = Retry(attempts=0, initial=1, maximum=1, jitter=0)
-    options = {"ordering": "none", "fair_by": "tenant", "tenant_rate": tenant_rate, "retry": retry}
-    await client.create_topic("t", partitions=2)
-    await client.create_group("g", GroupDefinition(topics="t", max_lease=LONGEST, **options))
-    for tenant in "ab":
+    for topic in ("t", "u", "dead"):
+        await client.create_topic(topic, partitions=len(tenants))
+    retry = Retry(attempts=attempts, initial=1, maximum=1, jitter=0)
+    limits = {"fair_by": "tenant", "tenant_rate": tenant_rate, "max_lease": LONGEST, "retry": retry}
+    await client.create_group(
+        "g", GroupDefinition(topics=["t", "u"], ordering="none", dead_letter="dead", **limits)
+    )
+    for tenant in tenants:
         await client.publish("t", b"hangs", key=tenant, headers={"tenant": tenant})
-    test.include(subscriber("t", group="g", **options)(handle))
-    await test.advance(5 * LONGEST)
-    for _ in range(20):
-        await client.publish("t", b"healthy", headers={"tenant": "c"})
-    calls.clear()
+    test.include(handle)
+    await test.advance(1)
+    return handle
+
+
+async def publish_healthy(client, count, topic="u"):
+    for _ in range(count):
+        await client.publish(topic, b"healthy", headers={"tenant": "healthy"})
+
+
+@pytest.mark.parametrize(("hang", "tenant_rate"), [(13, "6/m"), (23, "30/m"), (23, "3/m")])
+async def test_hanging_retries_and_records_under_a_tenants_rate_take_turns(client, test, hang, tenant_rate):
+    await hang_under_a_rate(client, test, hang, tenant_rate, tenants="ab", attempts=0)
+    await test.advance(5 * LONGEST - 1)
+    await publish_healthy(client, 20, "t")
+    earlier = len(test.calls("g"))
     await test.advance(8 * (hang + 20))
+    calls = [(record.value, record.attempt) for record in test.calls("g")[earlier:]]
     assert calls.count((b"healthy", 1)) >= 8
     assert sum(value == b"hangs" for value, _ in calls) >= 8
 
 
-async def hang_under_a_rate(client, test, seconds, tenant_rate, prefetch=None):
-    """Start a worker whose first call hangs, while healthy records of another tenant wait in topic ``u``."""
-
-    async def handle(record: Record) -> None:
-        if record.topic == "t":
-            await test.clock.sleep(seconds)
-            raise ValueError("the record's own failure")
-
-    retry = Retry(attempts=3, initial=1, maximum=1, jitter=0)
-    options = {"ordering": "none", "fair_by": "tenant", "tenant_rate": tenant_rate, "retry": retry}
-    for topic in ("t", "u", "dead"):
-        await client.create_topic(topic)
-    wanted = GroupDefinition(topics=["t", "u"], max_lease=LONGEST, dead_letter="dead", **options)
-    await client.create_group("g", wanted)
-    await client.publish("t", b"hangs", headers={"tenant": "a"})
-    test.include(subscriber(["t", "u"], group="g", dead_letter="dead", prefetch=prefetch, **options)(handle))
-    await test.advance(1)
-    for _ in range(3):
-        await client.publish("u", b"healthy", headers={"tenant": "b"})
-
-
-@pytest.mark.parametrize("prefetch", [None, 10])
-async def test_a_hanging_call_uses_up_its_attempts_in_spite_of_a_tenants_rate(client, test, prefetch):
-    await hang_under_a_rate(client, test, 1_000, "1000/s", prefetch)
+@pytest.mark.parametrize(
+    ("prefetch", "backlog", "letters"), [(None, 3, 1), (10, 3, 1), (None, 30, 1), (10, 30, 0)]
+)
+async def test_a_hanging_call_under_a_rate_uses_up_its_attempts_unless_a_backlog_fills_a_raised_prefetch(
+    client, test, prefetch, backlog, letters
+):
+    await hang_under_a_rate(client, test, 1_000, "1000/s", prefetch=prefetch)
+    await publish_healthy(client, backlog)
     await test.advance(20 * LONGEST)
-    assert len(test.dead_letters("dead")) == 1
+    assert len(test.dead_letters("dead")) == letters
+
+
+@pytest.mark.parametrize(("breaker", "calls"), [(None, 1), (Breaker(failures=1, rest=1), 2)])
+async def test_a_breakers_trial_does_not_wait_for_another_tenants_rate(client, test, breaker, calls):
+    await hang_under_a_rate(client, test, 55, "1/m", attempts=0, breaker=breaker)
+    # The rate allows the retry at 60 s. The healthy record is given back, and must then wait until 105 s.
+    await test.advance(44)
+    await publish_healthy(client, 1)
+    await test.advance(55)
+    assert [record.value for record in test.calls("g")] == [b"hangs"] * calls
+
+
+async def test_a_suspect_does_not_wait_for_another_tenants_rate(client, test):
+    async def kill_a_worker_during_the_retry(at):
+        await test.advance(at - 2 - test.clock.time())
+        other = test.include(handler)
+        await test.advance(3)
+        test.kill(other)
+
+    handler = await hang_under_a_rate(client, test, 115, "1/m", attempts=0)
+    await kill_a_worker_during_the_retry(60)
+    # The healthy record is given back, and must then wait until 165 s.
+    await test.advance(44)
+    await publish_healthy(client, 1)
+    await kill_a_worker_during_the_retry(120)
+    await test.advance(10)
+    assert [record.value for record in test.calls("g")] == [b"hangs"] * 4
 
 
 async def test_a_retry_stops_waiting_for_records_whose_topic_was_deleted(client, test):
     await hang_under_a_rate(client, test, 1.3 * LONGEST, "1/m")
+    await publish_healthy(client, 3)
     await test.advance(1.5 * LONGEST)
     await client.delete_topic("u")
     await test.advance(30 * LONGEST)

@@ -39,3 +39,15 @@ class GroupView:
     #: The offset at which the delivery of each partition began.
     starts: dict[PartitionId, int] = field(default_factory=dict)
     committed: dict[PartitionId, int] = field(default_factory=dict)
+
+    def follow_settings(self, assignment: bus_pb2.Assignment) -> None:
+        """Bring ``definition`` up to date with the settings in an Assignment. Older brokers send none."""
+        if heartbeat_ms := assignment.heartbeat_ms:
+            self.heartbeat_s = heartbeat_ms / 1000
+        if (definition := self.definition) is None:
+            return
+        # The interval is a third of the ack timeout, rounded down, so keep a timeout that still fits it.
+        if heartbeat_ms and heartbeat_ms != definition.ack_timeout_ms // 3:
+            definition.ack_timeout_ms = 3 * heartbeat_ms
+        if assignment.HasField("max_lease_ms"):
+            definition.max_lease_ms = assignment.max_lease_ms

@@ -520,16 +520,14 @@ class MemberCore:
     def _assign(self, assignment: bus_pb2.Assignment) -> None:
         view, parts = self.view, assignment.partitions
         self._set_ack_interval(0.0)
-        if assignment.heartbeat_ms:  # Older brokers do not set this field.
-            view.heartbeat_s = assignment.heartbeat_ms / 1000
+        view.follow_settings(assignment)
         view.compacted_topics = frozenset(assignment.compacted_topics)
         self.records.assign(parts, self._kept)
         self.leases.set_timeout(self._lease_timeout())
         # A test bus does not check its leases, but gives overdue records back as any other member does.
         is_timed = self.leases.timeout > 0 or not (self._checks_leases or self.records.settled_before)
         if view.definition is not None and is_timed and self.leases.timeout < math.inf:
-            source = assignment if assignment.HasField("max_lease_ms") else view.definition
-            view.max_lease_ms = source.max_lease_ms
+            view.max_lease_ms = view.definition.max_lease_ms
         if self._kept is not None:
             self._kept = None
             self._renew_leases()
