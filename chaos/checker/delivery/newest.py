@@ -73,8 +73,9 @@ def _is_over(flow: Flow, later: Handed, earlier: Handed) -> bool:
 def _went_on(earlier: Timeline, later: Timeline) -> bool:
     """Tell whether a member committed a later record after an error had left an earlier one open."""
     return any(
-        client == commit.client and since <= commit.started
-        for client, since in earlier.left_open
+        failed.client == commit.client and failed.left_open <= commit.started
+        for failed in earlier.transactions
+        if failed.left_open is not None
         for commit in later.consumed
     )
 

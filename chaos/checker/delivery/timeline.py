@@ -53,13 +53,12 @@ class Timeline:
         handed: by when it came.
         told: by when it was said; what was refused is in ``refused``.
         consumed: by transactions, not certainly failed.
-        used: by which clients in transactions, however these ended, and when.
-        left_open: which clients still held it after an error of their own transaction, and since when.
+        transactions: those that named it, however they ended.
         dead: its dead letters; the first is its own, others are those of its redriven copies.
         restored: when somebody may have ended its wait: from, until.
     """
 
-    __slots__ = ("consumed", "dead", "handed", "left_open", "offset", "refused", "restored", "told", "used")
+    __slots__ = ("consumed", "dead", "handed", "offset", "refused", "restored", "told", "transactions")
 
     def __init__(self, offset: int) -> None:
         self.offset = offset
@@ -67,10 +66,14 @@ class Timeline:
         self.told: list[Told] = []
         self.refused: list[Told] = []
         self.consumed: list[Transaction] = []
-        self.used: list[tuple[str, float]] = []
-        self.left_open: list[tuple[str, float]] = []
+        self.transactions: list[Transaction] = []
         self.dead: list[DeadLetter] = []
         self.restored: list[tuple[float, float]] = []
+
+    @property
+    def used(self) -> list[tuple[str, float]]:
+        """Return the client and the start of each transaction that named the record."""
+        return [(one.client, one.started) for one in self.transactions]
 
     def answer(self, handed: Handed) -> float:
         """When its client was done with what it was handed; infinite: never."""
@@ -439,9 +442,7 @@ class _Sorter:
                 flow = self._flow(place.group, place.topic, place.partition, one.started)
                 if flow is not None:
                     story = flow.story(place.offset)
-                    story.used.append((one.client, one.started))
-                    if one.left_open is not None:
-                        story.left_open.append((one.client, one.left_open))
+                    story.transactions.append(one)
                     if one.outcome is not Outcome.FAIL:
                         story.consumed.append(one)
         for pause in sorted(view.of(PauseTold), key=lambda pause: pause.at):
