@@ -222,22 +222,16 @@ def test_a_second_cluster_is_refused_the_location_litestream_454(cluster):
     assert cluster.bucket.objects == before
 
 
-def test_the_late_marker_of_an_earlier_attempt_does_not_stop_the_archive(cluster):
+@pytest.mark.parametrize("has_partial_copy", [False, True])
+def test_the_late_marker_of_an_earlier_attempt_does_not_stop_the_archive(cluster, has_partial_copy):
     cluster.at_leader(cluster.leader[Archive].prepare("/archive"))
     late = cluster.bucket.objects.pop(MARKER)
     cluster.begin()
-    assert cluster.bucket.objects[MARKER] != late
-    cluster.bucket.objects[MARKER] = late
-    cluster.publish()
-    assert cluster.archived() == 2 * VALUES
-
-
-def test_a_late_marker_and_a_late_torn_copy_do_not_stop_the_archive(cluster):
-    cluster.at_leader(cluster.leader[Archive].prepare("/archive"))
-    late = cluster.bucket.objects.pop(MARKER)
-    cluster.begin()
-    cluster.bucket.objects |= {name: late[:5] for name in cluster.bucket.objects if name.startswith(MARKER)}
-    cluster.bucket.objects[MARKER] = late
+    objects = cluster.bucket.objects
+    assert objects[MARKER] != late
+    if has_partial_copy:
+        objects |= {name: late[:5] for name in objects if name.startswith(MARKER)}
+    objects[MARKER] = late
     cluster.publish()
     assert cluster.archived() == 2 * VALUES
 
