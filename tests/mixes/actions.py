@@ -59,10 +59,10 @@ class Operator:
         if name == "replay.rate":
             await self._client.resume_replay(REPLAY, rate=size_of(limit) or math.inf)
         else:
-            await self._change(**{name: limit})
+            await self.change(**{name: limit})
         self._history.limits.append((self._bus.clock.time(), name, size_of(limit)))
 
-    async def _change(self, **changes):
+    async def change(self, **changes):
         await self._client.put_group(GROUP, replace((await self._client.group(GROUP)).definition, **changes))
 
     # -- named replays ------------------------------------------------------
@@ -81,9 +81,18 @@ class Operator:
         await self._client.start_replay(REPLAY, GROUP, start=starts[mix.get("replay.start")], **options)
         self.has_replay = True
 
+    async def _await_deaf_call(self):
+        """Wait until a replayed call has ignored its cancellation, so that the call outlives its replay."""
+        handlings = self._history.handlings
+        if self._history.deaf_kind == "fails_in_replay" and self._workers:
+            await self._bus.wait_for(
+                lambda: any(it.ignored_at < math.inf and not it.outcome for it in handlings), _PATIENCE
+            )
+
     async def pause_replay(self):
         if not self.has_replay:
             return False
+        await self._await_deaf_call()
         await self._client.pause_replay(REPLAY)
         await self._bus.settle()
         sent = len(self._history.deliveries)
@@ -98,6 +107,7 @@ class Operator:
     async def cancel_replay(self):
         if not self.has_replay:
             return False
+        await self._await_deaf_call()
         await self._client.cancel_replay(REPLAY)
         self.has_replay = False
         self._note("cancel_replay")
@@ -110,11 +120,18 @@ class Operator:
         retry = (
             before.retry if self._mix.has("semantics=at_most_once") else Retry(before.retry.attempts, 9, 9)
         )
-        await self._change(retry=retry, max_unacked=3)
+        await self.change(retry=retry, max_unacked=3)
         await self._bus.advance(2 * BACKOFF)
         await self._client.put_group(GROUP, before)
         after = (await self._client.group(GROUP)).definition
         self._history.require(after == before, f"definition: {before} was reverted to {after}")
+
+    async def relax_leases(self):
+        """Raise or lift the limits of leases for a while, and then tighten them under the running calls."""
+        before = (await self._client.group(GROUP)).definition
+        await self.change(max_lease=0 if self._mix.has("relax_leases=lifted") else 3_600, ack_timeout=90)
+        await self._bus.advance(self._rng.uniform(0, 3 * TIMEOUT))
+        await self.change(max_lease=before.max_lease, ack_timeout=before.ack_timeout)
 
     async def seek_group(self):
         self._note("seek_group")

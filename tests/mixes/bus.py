@@ -36,6 +36,10 @@ class WatchedBus(TestBus):
         while self._hand_over():
             pass
 
+    def when_ended(self, member, callback):
+        """Call a function when a member has stopped or was killed, which would end its process."""
+        self._member(member).task.add_done_callback(lambda _: callback())
+
     async def wait_for(self, condition, seconds):
         """Let time pass until a condition holds, for at most so many seconds, and tell whether it does."""
         end = self.clock.time() + seconds

@@ -6,6 +6,8 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass, field
 
+from holdfast.client.handlers.core import CANCEL_GRACE
+
 from .drawing import Mix
 
 #: The handler never gets past a record of these kinds, until the run cures them.
@@ -62,6 +64,7 @@ class Handling:
 
     Attributes:
         outcome: "ok", "failed", or "cut" by a timeout, a shutdown or a kill; empty while the call runs.
+        ignored_at: when the call first ignored a cancellation.
     """
 
     item: Item
@@ -73,6 +76,12 @@ class Handling:
     began: float
     ended: float = math.inf
     outcome: str = ""
+    ignored_at: float = math.inf
+
+    @property
+    def awaited_until(self):
+        """Return when the call ended, or from when its worker may have abandoned it."""
+        return min(self.ended, self.ignored_at + CANCEL_GRACE)
 
 
 @dataclass
@@ -83,6 +92,7 @@ class History:
         limits: each change of a limit, as (time, name, records per second or at once; 0 means no limit).
         events: the time and name of each action and crash.
         unused: the drawn names that had no effect: actions without an object, and limits that never bound.
+        deaf_kind: the kind of records whose calls ignore their cancellation at present.
     """
 
     mix: Mix
@@ -94,6 +104,7 @@ class History:
     unused: set[str] = field(default_factory=set)
     violations: list[str] = field(default_factory=list)
     is_cured: bool = False
+    deaf_kind: str | None = None
 
     def require(self, holds, text):
         """Note a violation. Its text begins with the name of the broken rule, and a colon."""

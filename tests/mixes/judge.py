@@ -12,7 +12,7 @@ from holdfast import ReplayInfo
 from holdfast.cluster.delivery.settings import DeliverySettings
 
 from .history import UNFIT, Item
-from .table import BACKOFF, GRACE, QUICK, TIMEOUT
+from .table import BACKOFF, GRACE, QUICK, SWEEP, TIMEOUT
 
 #: A test bus may run a step this many seconds early or late.
 _MOMENT = 0.02
@@ -30,7 +30,19 @@ class Ending(NamedTuple):
 
 def judge(history, ending):
     """Add the violations of a whole run to its history."""
-    for check in (_outcomes, _order, _attempts, _results, _replay, _slots, _rates, _tenant_slots, _crashes):
+    for check in (
+        _outcomes,
+        _order,
+        _blame,
+        _attempts,
+        _results,
+        _replay,
+        _slots,
+        _blocked_workers,
+        _rates,
+        _tenant_slots,
+        _crashes,
+    ):
         check(history, ending)
 
 
@@ -50,12 +62,13 @@ def _by(key, things):
 def _takes_records_back(history):
     """Tell whether the leader may have taken records from a worker that was still handling them."""
     has = history.mix.has
-    return has("max_lease") and ((has("hangs") and not has("timeout")) or _has_slow_halves(history))
+    may_overrun = has("ignores_cancel") or (has("hangs") and not has("timeout"))
+    return has("max_lease") and (may_overrun or _has_slow_halves(history))
 
 
 def _has_slow_halves(history):
     """Tell whether a worker may retry a slow batch in halves, during which the leader sees no outcome."""
-    return history.mix.has("batch") and history.mix.has("hangs", "fails_slowly")
+    return history.mix.has("batch") and history.mix.has("hangs", "fails_slowly", "ignores_cancel")
 
 
 def _may_lose_prefetch(history):
@@ -129,7 +142,7 @@ def _order(history, ending):
     for queue in _by(lambda it: (it.is_replayed, history.queue_of(it.item)), in_order).values():
         handlings = _within_handovers(history, queue, first_sent)
         for first, second in pairwise(handlings):
-            is_apart = first.call == second.call or first.ended <= second.began
+            is_apart = first.call == second.call or first.awaited_until <= second.began
             is_cut_off = any(first.began <= at <= first.ended for at in seeks)
             # A record without a queue can run twice at once after a seek, because nothing holds it back.
             is_cut_off |= bool(seeks) and history.queue_of(first.item) == first.item.id
@@ -141,19 +154,25 @@ def _order(history, ending):
             history.require(offsets[-1:] == firsts[-1:], f"order: the calls end on an old record: {offsets}")
 
 
+def _blame(history, ending):
+    """Check that only a record's own failures cost it attempts (promise 30), even if it was never called."""
+    if history.times_of("kill_worker") or (history.mix.has("max_lease") and _has_slow_halves(history)):
+        return
+    charged = {(it.item, it.is_replayed) for it in history.handlings if it.attempt > 1}
+    charged |= {(it, it.kind == "fails_in_replay") for it in ending.letters if it.is_wanted}
+    # A batch that is abandoned cannot be halved, so all its records fail.
+    abandoned = {it.item for it in history.handlings if it.awaited_until < it.ended}
+    for item, is_replayed in sorted(charged, key=lambda it: it[0].id):
+        is_at_fault = item.kind == "flaky" or item.is_bad(is_replayed=is_replayed)
+        history.require(is_at_fault or item in abandoned, f"blame: {item} lost an attempt")
+
+
 def _attempts(history, ending):
-    """Check that only a record's own failures cost it attempts (promise 30), and that retries wait (11)."""
+    """Check that a record gets no more than its attempts, and that retries wait (promise 11)."""
     require, mix = history.require, history.mix
     most = mix.get("retry").attempts if mix.has("retry") else 0
     is_proven = not (history.times_of("kill_worker") or _takes_records_back(history))
-    for (item, is_replayed), handlings in _by(
-        lambda it: (it.item, it.is_replayed), history.handlings
-    ).items():
-        if is_proven and item.kind != "flaky" and not item.is_bad(is_replayed=is_replayed):
-            is_blamed = handlings[-1].attempt > 1 or (
-                item.kind != "fails_in_replay" and item in ending.letters
-            )
-            require(not is_blamed, f"blame: {item} lost an attempt")
+    for (item, _), handlings in _by(lambda it: (it.item, it.is_replayed), history.handlings).items():
         if most and item.kind not in ("parked", "postponed"):
             require(handlings[-1].attempt <= most, f"attempts: {item} got {handlings[-1].attempt}")
         for first, second in pairwise(handlings):
@@ -206,6 +225,22 @@ def _slots(history, ending):
         history.require(most <= mix.get("concurrency", 1), f"slots: a worker ran {most} calls at once")
 
 
+def _blocked_workers(history, ending):
+    """Check that no record waits in a worker while abandoned calls have all its slots."""
+    abandoned = [it for it in history.handlings if it.awaited_until < it.ended]
+    if not abandoned or history.mix.has("semantics=at_most_once"):
+        return
+    for it, sent_at in history.sent_times().items():
+        at = it.began - _MOMENT
+        calls = {
+            each.call
+            for each in abandoned
+            if each.worker == it.worker and each.awaited_until + SWEEP < at < each.ended
+        }
+        is_kept = sent_at < at and len(calls) >= history.mix.get("concurrency", 1)
+        history.require(not is_kept, f"blocked worker: it kept {it.item}")
+
+
 def _limit_at(history, name, at):
     """Return the time of a limit's last change before ``at``, and its size."""
     return max((since, size) for since, each, size in history.limits if each == name and since <= at)
@@ -253,7 +288,7 @@ def _tenant_slots(history, ending):
     for handlings in _by(lambda it: history.tenant_of(it.item), history.handlings).values():
         for it in handlings:
             since, limit = _limit_at(history, name, it.began)
-            beside = [other for other in handlings if other.began <= it.began < other.ended]
+            beside = [other for other in handlings if other.began <= it.began < other.awaited_until]
             upset_at = max((at for at in upsets if at <= it.began), default=-math.inf)
             # The leader no longer counts what it sent before an upset, and slow halves can outlast that.
             counted_from = upset_at if _has_slow_halves(history) else -math.inf

@@ -14,16 +14,18 @@ import random
 from collections import Counter
 from dataclasses import fields
 from datetime import timedelta
+from unittest.mock import patch
 
 import holdfast
 from holdfast import GroupDefinition
+from holdfast.client.handlers import runner
 from holdfast.records import partition_for
 
 from .actions import REPLAY, Operator, size_of
 from .bus import WatchedBus
 from .history import STUCK, UNFIT, History, Item
 from .judge import Ending, judge, most_crashes
-from .table import ACTIONS, KINDS, LIMITS, QUICK, RESTART, SWEEP, TIMEOUT
+from .table import ACTIONS, KINDS, LIMITS, QUICK, RESTART, SET_LATER, SWEEP, TIMEOUT
 from .worker import DEAD, GROUP, RESULTS, Worker, id_of, options_of, topics_of
 
 _PARTITIONS = 6
@@ -42,8 +44,10 @@ async def run(mix):
     """Run a mix, and return its history with all violations."""
     history, rng = History(mix), random.Random(mix.seed)
     client = holdfast.connect("broker.invalid:7450")
-    async with WatchedBus(client, history) as bus:
-        await _Scenes(client, bus, history, rng).play()
+    # A runner's last wait for calls that ignore cancellation is in real time, on which no run may depend.
+    with patch.object(runner, "_LAST_WAIT", 0):
+        async with WatchedBus(client, history) as bus:
+            await _Scenes(client, bus, history, rng).play()
     return history
 
 
@@ -54,6 +58,7 @@ class _Scenes:
         self._workers = []
         self._operator = Operator(client, bus, history, self._workers, rng)
         self._last_key = 0
+        self._later = {}
 
     async def play(self):
         for scene in (self._start, self._backlog, self._replay, self._storm, self._progress, self._finish):
@@ -162,6 +167,8 @@ class _Scenes:
         await bus.advance(QUICK)
         operator.old_start, operator.old_start_time = await client.cut(), bus.clock.now()
         options = options_of(mix, operator.old_start, operator.old_start_time)
+        if mix.has("set_later"):
+            self._later = {name: options.pop(name) for name in SET_LATER if name in options}
         if mix.has("create_dead_letter", "max_lease", "max_retrying"):
             bus.create_topic(DEAD, 1)
             shared = {it.name: options[it.name] for it in fields(GroupDefinition) if it.name in options}
@@ -242,6 +249,10 @@ class _Scenes:
 
     async def _storm(self):
         mix, rng = self._mix, self._rng
+        if self._later:
+            await self._operator.change(**self._later)
+        self._history.deaf_kind = mix.get("ignores_cancel")
+        self._history.unused.add("ignores_cancel")  # The first such call takes this back.
         kinds = [
             it for it in KINDS if mix.has(it) and it != "fails_in_replay" for _ in range(_COUNTS.get(it, 1))
         ]

@@ -13,6 +13,8 @@ from holdfast import Breaker, Retry
 QUICK, TIMEOUT, SWEEP = 1.0, 20.0, 5.0
 #: A worker that is stopped may finish its work for this many seconds.
 GRACE = 3 * TIMEOUT
+#: A call that ignores its cancellation takes this many seconds, which is more than twice ``max_lease``.
+DEAF = 70.0
 #: A retry waits at least this many seconds, and a killed worker is back after that many.
 BACKOFF, RESTART = 2.0, 10.0
 
@@ -43,6 +45,7 @@ def _retry(attempts):
     return Retry(attempts, BACKOFF, 2 * BACKOFF, jitter=0)
 
 
+SET_LATER = ("max_lease", "ack_timeout", "max_unacked", "max_retrying")
 _UNLEASED = "semantics=at_most_once"
 _SHARED = "ordering=key ordering=none"
 
@@ -117,6 +120,14 @@ KINDS = {
     "filter_error": flag("where"),
 }
 
+#: These choices change how another choice is played.
+VARIANTS = {
+    # From the arrival of the bad records on, the calls for this kind take long, and go on when cancelled.
+    "ignores_cancel": one_of("hangs", "fails_in_replay"),
+    # The workers join a group without ``SET_LATER``, and an operator sets these before the bad records come.
+    "set_later": flag(" ".join(SET_LATER)),
+}
+
 #: These are the client's actions on groups, and faults of workers and brokers. ``actions.py`` has each.
 ACTIONS = {
     "start_replay": flag("on_replay"),
@@ -124,6 +135,7 @@ ACTIONS = {
     "resume_replay": flag("replay.rate"),
     "cancel_replay": flag("start_replay"),
     "put_group": flag(),
+    "relax_leases": one_of("raised", "lifted", needs=("max_lease",)),
     "seek_group": one_of("back", "latest", "undone", "append_time"),
     "delete_group": flag(),
     "skip_records": flag(excludes=_UNLEASED),
@@ -140,10 +152,15 @@ ACTIONS = {
     "change_leader": flag(),
 }
 
-TABLE = OPTIONS | REPLAY_OPTIONS | KINDS | ACTIONS
+TABLE = OPTIONS | REPLAY_OPTIONS | KINDS | VARIANTS | ACTIONS
 
 #: These rules concern one value of a name. They have the form of ``Entry.needs`` and ``Entry.excludes``.
-VALUE_NEEDS = {"retry=1": ("dead_letter",), "retry=3": ("dead_letter",)}
+VALUE_NEEDS = {
+    "retry=1": ("dead_letter",),
+    "retry=3": ("dead_letter",),
+    "ignores_cancel=hangs": ("hangs",),
+    "ignores_cancel=fails_in_replay": ("fails_in_replay", "timeout"),
+}
 VALUE_EXCLUDES = {"ordering=key": _UNLEASED}
 
 #: A mix that has a limit also lowers it, and reverts that change.

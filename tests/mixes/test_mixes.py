@@ -95,6 +95,10 @@ FOUND = {
     "deploy change_leader",
     "a replay takes a retry's rate": "7110080020 ordering=key concurrency=2 retry=endless fair_by=tenant "
     "tenant_rate=10/m on_replay=run fails_slowly fails_in_replay start_replay",
+    "a worker misses a new max_lease": "1 max_lease=30 retry=1 set_later ignores_cancel=hangs",
+    "a replay's call is forgotten": "1 ordering=key ignores_cancel=fails_in_replay cancel_replay",
+    "a blocked worker keeps live records": "1 ordering=key ignores_cancel=fails_in_replay",
+    "a hanging replay wins each slot": "11 replay.rate=0.125 ignores_cancel=fails_in_replay",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "

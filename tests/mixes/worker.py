@@ -11,7 +11,7 @@ from typing import Literal
 from holdfast import Outcome, ParkRecord, Record, RejectRecord, RetryLater, Transaction, subscriber
 
 from .history import Handling
-from .table import BACKOFF, GRACE, LIMITS, OPTIONS, QUICK, RESTART, TIMEOUT
+from .table import BACKOFF, DEAF, GRACE, LIMITS, OPTIONS, QUICK, RESTART, TIMEOUT
 
 GROUP, DEAD, RESULTS = "g", "dead", "results"
 #: Only a group's definition has these options, or the mix uses them for something else.
@@ -69,6 +69,7 @@ class Worker:
         self._bus, self._history, self._options, self._workers = bus, history, options, workers
         self._assigned = set()
         self._inside_around = set()
+        self._deaf_tasks = set()
         mix = history.mix
         own = {
             "around": self._around,
@@ -83,6 +84,7 @@ class Worker:
         # Asking for the members starts this one at once, so that it counts as a process of its own.
         assert self.name in bus.members
         workers.append(self)
+        bus.when_ended(self.name, self._end_deaf_calls)
 
     def successor(self):
         """Start another worker. It names no limit, because it would undo the operator's change."""
@@ -138,7 +140,7 @@ class Worker:
         try:
             for item in items if transaction else ():
                 transaction.publish(RESULTS, {"id": item.id, "is_replayed": is_replayed})
-            await self._work([it.item.kind for it in handlings if self._fails(it)], len(records))
+            await self._work(handlings)
             outcome = "ok"
         except asyncio.CancelledError:
             outcome = "cut"
@@ -152,16 +154,38 @@ class Worker:
             return handling.attempt == 1 and not self._history.is_cured
         return handling.item.is_bad(is_replayed=handling.is_replayed) and not self._history.is_cured
 
-    async def _work(self, kinds, records):
-        clock = self._bus.clock
+    async def _work(self, handlings):
+        clock, kinds = self._bus.clock, [it.item.kind for it in handlings if self._fails(it)]
         if "kills" in kinds:
             clock.call_later(QUICK / 2, lambda: self.kill("crash"))
-        await clock.sleep(
-            2 * TIMEOUT if "hangs" in kinds else TIMEOUT / 2 if "fails_slowly" in kinds else QUICK
-        )
+        if self._history.deaf_kind in kinds:
+            await self._hang_deafly(handlings)
+        else:
+            await clock.sleep(
+                2 * TIMEOUT if "hangs" in kinds else TIMEOUT / 2 if "fails_slowly" in kinds else QUICK
+            )
         if kinds:
             # A verdict would apply to the whole batch, so a batch fails with a plain error.
-            raise _ERRORS.get(kinds[0] if records == 1 else "", ValueError)()
+            raise _ERRORS.get(kinds[0] if len(handlings) == 1 else "", ValueError)()
+
+    async def _hang_deafly(self, handlings):
+        """Ignore every cancellation, as a thread does, until the time is over or the process ends."""
+        clock, end = self._bus.clock, self._bus.clock.time() + DEAF
+        self._history.unused.discard("ignores_cancel")
+        self._deaf_tasks.add(task := asyncio.current_task())
+        while task in self._deaf_tasks:
+            try:
+                await clock.sleep(max(end - clock.time(), 0))
+                self._deaf_tasks.discard(task)
+            except asyncio.CancelledError:
+                if task not in self._deaf_tasks:
+                    raise
+                for it in handlings:
+                    it.ignored_at = min(it.ignored_at, clock.time())
+
+    def _end_deaf_calls(self):
+        while self._deaf_tasks:
+            self._deaf_tasks.pop().cancel()
 
     def _check_hooks(self, records):
         history = self._history
