@@ -19,7 +19,7 @@ import pytest
 import typer.main
 
 import holdfast
-from holdfast import GroupDefinition, Retry
+from holdfast import GroupDefinition, Nack, Retry
 from holdfast.cli.app import app as command_line
 from holdfast.client.model.error_text import with_traceback
 from holdfast.errors import UnavailableError
@@ -517,6 +517,16 @@ async def test_the_page_of_a_group_says_why_records_came_again(shop):
     await handle(shop, [lambda record: record.ack()] * 3)
     await shop.bus.seek_group("billing", "orders", "earliest")
     assert "Delivered again, by cause: seek, 3 records" in words(await get(shop, "/groups/billing"))
+
+
+async def test_the_page_of_a_group_does_not_present_a_returned_prefetch_as_failures(shop):
+    await shop.bus.create_group("mail", GroupDefinition(topics="orders", start="earliest"))
+    await shop.bus.publish_many("orders", [b"x"] * 3, ["key"] * 3)
+    first, *_ = await shop.bus.receive("mail", 10, wait=5)
+    await shop.bus.settle(nacks=[Nack(first.token)])
+    shown = words(await get(shop, "/groups/mail"))
+    assert "by cause: a retry, or a wait behind one" in shown
+    assert "have not failed" in shown
 
 
 async def test_a_replay_is_started_followed_paused_and_cancelled(shop):

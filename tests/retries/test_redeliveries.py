@@ -91,6 +91,17 @@ def test_the_command_shows_the_causes(capsys):
     assert output.as_dict(described(world))["redeliveries"]["death"]["records"] == 10
 
 
+def test_the_command_does_not_present_a_returned_prefetch_as_failures(capsys):
+    world, member = holding_ten()
+    member.nack(A)
+    world.advance(2)
+    output.group_result(described(world)).print()
+    shown = " ".join(capsys.readouterr().out.split())
+    assert "a retry, or a wait behind one 10" in shown
+    assert "have not failed" in shown
+    assert output.as_dict(described(world))["redeliveries"]["failure"]["records"] == 10
+
+
 async def test_prefetched_records_count_as_redeliveries_after_a_leader_change():
     client = connect("127.0.0.1:7450")
     async with TestBus(client) as bus, client:

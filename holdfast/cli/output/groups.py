@@ -20,6 +20,7 @@ from holdfast.settings.wording import retry_policy_in_words
 from holdfast.text.durations import human_duration
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, preview, readable
+from holdfast.text.redeliveries import NOT_ALL_FAILED, cause_in_words
 from holdfast.text.shell import command
 
 
@@ -104,10 +105,12 @@ def _describe(
         yield Table(
             ["DELIVERED AGAIN AFTER", "RECORDS", "LAST"],
             [
-                [cause, n, shown_time(group.last_redelivery_at[cause])]
+                [cause_in_words(cause), n, shown_time(group.last_redelivery_at[cause])]
                 for cause, n in group.redeliveries.items()
             ],
         )
+    if "failure" in group.redeliveries:
+        yield NOT_ALL_FAILED
     if group.members:
         yield Table(
             ["MEMBER", "NAME", "KIND", "GRACE", "JOINED"],
