@@ -100,4 +100,5 @@ class Draft:
             holder.handouts.note(fetched.lease, self.now)
             if longest := self.group.definition.max_lease_ms:
                 holder.note_lease(fetched.lease, self.now, longest / 1_000, self.group.owned_partitions)
+                holder.note_parts(fetched.lease, [flow.key for flow in fetched.flows])
         return fetched

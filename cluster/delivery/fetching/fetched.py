@@ -69,6 +69,12 @@ class Fetched:
         whole = any(slices[0].first < flow.lost_below for flow, slices in self.whole)
         return whole or any(it.offsets[0] < it.flow.lost_below for it in self.sparse)
 
+    @property
+    def flows(self) -> list[Flow]:
+        """Return the flows of the delivery's parts, in the order in which a member reads them."""
+        whole = sorted(self.whole, key=lambda part: is_sent_sparse(part[1]))
+        return [flow for flow, _ in whole] + [picked.flow for picked in self.sparse]
+
     def add_whole(self, flow: Flow, slices: list[Slice]) -> None:
         self.whole.append((flow, slices))
         self.records += sum(it.records for it in slices)
@@ -78,6 +84,11 @@ class Fetched:
         self.sparse.append(picked)
         self.records += len(picked.offsets)
         self.bytes += len(picked.batch)
+
+
+def is_sent_sparse(slices: list[Slice]) -> bool:
+    """Tell whether whole slices go among a delivery's sparse batches, which follow its stored ones."""
+    return any(item.joined for item in slices)
 
 
 _OFFSET = itemgetter(0)

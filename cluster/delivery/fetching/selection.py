@@ -108,14 +108,14 @@ class Selection:
         if failing and not draft.has_more and holder.linger_until is None and draft.looks_left > 0:
             # A delivery has only one part for each flow, so flows that are already packed wait for the next
             # delivery.
-            packed = {part[0] for part in draft.fetched.whole} | {part.flow for part in draft.fetched.sparse}
+            packed = set(draft.fetched.flows)
             others, before = [flow for flow in failing if flow not in packed], holder.in_flight
             if share.has_paused and holder.credits == 1:
                 self._lease_trial(others)
             if not gives_way:
                 self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
             elif draft.is_empty and not self._group.has_waiting_tenants:
-                self._lease_retries(others, share.calls - len(share.held), ())
+                self._lease_retries(others, share.slots_without_retry, ())
             if holder.in_flight > before:
                 share.debt = 0.0  # Clear the debt, because these retries delay no first attempt.
             share.has_left_some |= any(
@@ -129,10 +129,8 @@ class Selection:
         Such a worker gives back its prefetched records, which have used up their tenant's rate. If a retry
         took each slot that becomes free, and hung again, those records would never begin.
         """
-        holder, share = self._holder, self._holder.share
-        # While all its calls hang, a worker with the default prefetch has room for only one record per slot.
-        may_have_slot = holder.in_flight + holder.credits > share.calls
-        return share.is_handler and may_have_slot and self._group.definition.tenant_rate > 0
+        holder, has_rate = self._holder, self._group.definition.tenant_rate > 0
+        return has_rate and holder.share.may_have_slot(holder.in_flight, holder.credits)
 
     def _lease_trial(self, flows: Sequence[Flow]) -> None:
         """Lease the retry with the fewest failures as a breaker's trial: older ones may be bad records."""

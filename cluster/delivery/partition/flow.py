@@ -493,13 +493,23 @@ def suspects_of(holder: Holder, flows: Iterable[Flow]) -> dict[PartitionKey, set
 
     These are the first in order of delivery, as many as it handles at once.
     That number is unknown for a client of protocol 0, which is never charged.
+
+    A hanging call keeps its slot, even after its record has become a dead letter. So if a loop with one slot
+    hangs in record 5, and is then sent 6 and 7, it has begun neither.
     """
     if holder.whole_only:
         return {}
     known = sorted(flows, key=lambda flow: (flow.topic, flow.key[1]))  # Handlers use this order.
     held = [(number, flow.suspected(holder)) for number, flow in enumerate(known)]
+    ranks = {(lease, key): rank for lease, keys in holder.part_orders for rank, key in enumerate(keys)}
+    slots = holder.in_flight if holder.settles_whole else holder.concurrency
+    begun = set(holder.hanging)
+    for number, offset in in_delivery_order(
+        held, slots, lambda lease, at: ranks.get((lease, known[at].key), 0)
+    ):
+        if len(begun) < slots:
+            begun.add((known[number].key, offset))
     found: dict[PartitionKey, set[int]] = {}
-    begun = holder.in_flight if holder.settles_whole else holder.concurrency
-    for number, offset in in_delivery_order(held, begun):
-        found.setdefault(known[number].key, set()).add(offset)
+    for key, offset in begun:
+        found.setdefault(key, set()).add(offset)
     return found

@@ -2,6 +2,25 @@
 
 The time in a worker's prefetch does not count. Members do not report when a call begins, so the time of a
 prefetched record begins again with each outcome for which the record may have waited.
+
+Suppose that ``max_lease`` is 10 s, and that a member with two slots gets A, B and C in three deliveries. The
+table shows when each lease expires::
+
+    time  event                               A     B     C
+       0  A is sent, and finds a free slot    10
+       1  B is sent, and finds a free slot    10    11
+       2  C is sent, and has to wait          10    11    12
+       7  the ack of A arrives                      11    17
+       9  the ack of C arrives                      11
+      11  B expires, and loses an attempt
+
+The ack of A restarts the time of C, which can only now begin. Otherwise C would have just 5 s for its call.
+Neither ack restarts the time of B, which began at once. Otherwise quick calls in one slot could hide for ever
+that the call in the other slot hangs.
+
+A prefetched record usually waits only for its own and earlier deliveries. But a worker serves its ordered
+partitions in turn, and shares its slots with a replay, so later deliveries can go first. ``turns`` limits how
+often their outcomes restart a record's time: about once for each partition and each replayed record.
 """
 
 from __future__ import annotations
@@ -10,7 +29,7 @@ from collections import deque
 from dataclasses import dataclass
 
 #: Leases share a period if they begin within this fraction of ``max_lease``.
-_RESOLUTION = 1 / 64
+RESOLUTION = 1 / 64
 
 
 @dataclass(slots=True)
@@ -44,7 +63,7 @@ class Ages:
     def note(self, lease: int, now: float, longest: float, turns: int | None = None) -> None:
         """Note that ``lease`` begins now. ``longest`` is ``max_lease``; ``_Period`` explains ``turns``."""
         first, self._has_claims = now, self._has_claims or not lease
-        if self._periods and now - self._periods[-1].first < longest * _RESOLUTION:
+        if self._periods and now - self._periods[-1].first < longest * RESOLUTION:
             merged = self._periods.pop()
             first, turns = merged.first, merged.turns if turns is None else turns
         self._periods.append(_Period(lease, first, now, turns))

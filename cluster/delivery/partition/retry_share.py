@@ -77,4 +77,16 @@ class RetryShare:
             return credits
         # While first attempts run, keep half of the slots free of retries, because an ack can unblock the
         # next record of a key, which then needs a slot.
-        return (self.calls // 2 if in_flight > len(self.held) else self.calls) - len(self.held)
+        return self.calls // 2 - len(self.held) if in_flight > len(self.held) else self.slots_without_retry
+
+    @property
+    def slots_without_retry(self) -> int:
+        """Return how many more retries would give each of the member's slots one."""
+        return self.calls - len(self.held)
+
+    def may_have_slot(self, in_flight: int, credits: int) -> bool:
+        """Tell whether a handler may have a free slot, although one of its calls has exceeded ``max_lease``.
+
+        While all its calls hang, a handler with the default prefetch has room for only one record per slot.
+        """
+        return self.is_handler and in_flight + credits > self.calls

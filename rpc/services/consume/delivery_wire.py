@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from holdfast.cluster.delivery.fetching.fetched import Fetched, Picked
+from holdfast.cluster.delivery.fetching.fetched import Fetched, Picked, is_sent_sparse
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.codec.wire_format import varint
@@ -85,7 +85,7 @@ def fetched_response(fetched: Fetched, rest: bus_pb2.Delivery, alias_of: AliasOf
     parts: Parts = []
     length = 0
     for flow, slices in fetched.whole:
-        if any(item.joined for item in slices):
+        if is_sent_sparse(slices):
             _add_as_sparse(rest, alias_of(flow.key), slices)
             continue
         more, size = batches_field(flow.topic, slices)

@@ -153,8 +153,7 @@ class ReceivedGroup:
 
     def _answer(self, session: Session, fetched: Fetched) -> tuple[bus_pb2.ReceiveResponse, list[Token]]:
         state, tokens = self._state, []
-        flows = [flow for flow, _ in fetched.whole] + [picked.flow for picked in fetched.sparse]
-        partitions = {(flow.topic, flow.key[1]): state.partitions.by_key[flow.key] for flow in flows}
+        partitions = {(flow.topic, flow.key[1]): state.partitions.by_key[flow.key] for flow in fetched.flows}
         delivery = bus_pb2.Delivery()
         add_plain(delivery, fetched)
         response = bus_pb2.ReceiveResponse(
