@@ -178,7 +178,7 @@ async def _read_token(bucket: Bucket, expected: str) -> str:
 
 
 async def _has_copy(bucket: Bucket, token: str) -> bool:
-    """Tell whether a marker's copy exists. Its name has the token, so even a torn copy is proof."""
+    """Tell whether a marker's copy exists. Its name has the token, so even a partial copy is proof."""
     try:
         await bucket.read(ownership.marker_copy(token))
     except MissingObjectError:
