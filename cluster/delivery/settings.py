@@ -24,6 +24,9 @@ class DeliverySettings:
     #: applies if the group has other members that could take its partitions, and the second value otherwise.
     receiver_idle_beside_members: float = 0.5
     receiver_idle: float = 2.0
+    #: If a caller's lease has expired, and no stream needs its ordered partitions, its receiver stays for the
+    #: late acks. It leaves after this many ack timeouts without a call.
+    late_ack_timeouts: int = 10
     #: These two limit the topics that one member may name, and the partitions that one group may read.
     max_topics_per_member: int = 64
     max_partitions_per_group: int = 16_384

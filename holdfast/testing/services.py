@@ -198,7 +198,7 @@ class LocalNode:
         """Return a channel to the services; ``on_call`` is told of the path of each call before it begins."""
 
         def called(path: str) -> None:
-            if path.endswith(("/Subscribe", "/Receive", "/Settle")):
+            if path.endswith(("/Subscribe", "/Receive", "/Settle", "/DeleteGroup")):
                 self._has_new_call = True
                 self._turns = self._turns or asyncio.get_running_loop().create_task(self._serve_streams())
             on_call(path)
@@ -279,7 +279,7 @@ class _LocalHost:
         self.term = broker.live.term
         self.history = b""
         self.ended: HoldfastError | None = None
-        self.transfers, self.store_leases = 0, None
+        self.transfers, self.store_leases, self.dismiss_receivers = 0, None, None
 
     def look(self, *_: object) -> None:
         pass

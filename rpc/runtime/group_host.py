@@ -81,6 +81,8 @@ class GroupHost:
         #: This counts the leadership transfers under way. ``store_leases`` is called before each transfer.
         self.transfers = 0
         self.store_leases: Callable[[], Awaitable[None]] | None = None
+        #: This is called with a group's name before the group is deleted.
+        self.dismiss_receivers: Callable[[str], Awaitable[None]] | None = None
         self._topics_index = bridge.progress.topics_index
         cache = BatchCache(settings.batch_cache_bytes)
         self.live = LiveGroups(

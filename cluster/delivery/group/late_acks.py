@@ -19,6 +19,7 @@ from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.pending import Charge, Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.common.feature_levels import STORED_LEASES
 from holdfast.errors import (
     FencedError,
     HoldfastError,
@@ -148,13 +149,24 @@ def _why_not(state: GroupState, reader: Reader, record: Handled) -> HoldfastErro
 def _overtakes(state: GroupState, record: Handled, *, is_parked: bool) -> bool:
     """Tell whether a late ack would leave an earlier record of its partition as the one handled last."""
     partition = state.partitions.by_key[record.key]
-    flow, owner = partition.flow, state.members.sessions.get(partition.owner)
+    flow = partition.flow
     if not state.owned or record.kind is not None or record.offset in flow.window:
         return False
     if record.offset > flow.window.floor:
         return True
-    if is_parked or owner is None or not owner.holder.lease or flow.leases.at(record.offset) is not None:
+    if is_parked or flow.leases.at(record.offset) is not None:
         return False
     # An ack under any lease but the member's newest counts as out of order, because a newer lease may have
     # redelivered earlier records without this record.
-    return record.lease != (owner.id if owner.stored is None else owner.stored.session, owner.holder.lease)
+    if (newest := _newest_lease(state, partition.owner)) is not None:
+        return record.lease != newest
+    # If rows store leases, this one has ended under an earlier leader, which may have granted a newer one.
+    return state.context.level() >= STORED_LEASES.level
+
+
+def _newest_lease(state: GroupState, member: str) -> tuple[str, int] | None:
+    """Return the session and the number of a member's newest lease under any leader, if that is known."""
+    if (owner := state.members.sessions.get(member)) is not None and owner.holder.lease:
+        return owner.id if owner.stored is None else owner.stored.session, owner.holder.lease
+    seat = state.members.seats.get(member)
+    return None if seat is None else seat.last_lease

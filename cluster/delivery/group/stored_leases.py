@@ -70,6 +70,7 @@ def restore(state: GroupState, stored: dict[str, bytes], since: float, now: floa
 
 def _restore(state: GroupState, seat: Seat, lease: log_pb2.StoredLease, since: float, now: float) -> None:
     """Give a lease to an ended session in its member's seat, from which a receiver can take it over."""
+    seat.last_lease = lease.session, lease.number
     # Never use a time before the lease began, or a log clock that was set back would prolong the lease.
     stamp_us = max(state.context.stamp_us(), lease.began_us)
     timeout = state.definition.ack_timeout_ms / 1_000

@@ -30,6 +30,7 @@ class Seat:
         inherited: an earlier leader stored the seat, so the member may have valid leases of that leader.
         leased_until: the ghost and the seat are kept until this time, because the ghost has a stored lease of
             ``Receive``, or has announced a reconnection.
+        last_lease: the session and the number of the lease that a receiver's row had when it was loaded.
     """
 
     member: str
@@ -43,6 +44,7 @@ class Seat:
     over: bool = False
     inherited: bool = False
     leased_until: float = 0.0
+    last_lease: tuple[str, int] | None = None
     topics: tuple[str, ...] = ()
 
 

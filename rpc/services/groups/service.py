@@ -209,6 +209,7 @@ class GroupsService(Service):
         "Groups/DeleteGroup",
         on_group("manage", "name"),
         audit=lambda request: AuditEvent("delete group", f"group:{request.name}"),
+        leader=True,
     )
     async def delete_group(
         self, request: groups_pb2.DeleteGroupRequest, timeout: float, event: AuditEvent
@@ -220,6 +221,8 @@ class GroupsService(Service):
             FailedPreconditionError: it has members.
         """
         check_name(request.name, what="group", field="name")
+        if (host := self._node.groups.current) is not None and host.dismiss_receivers is not None:
+            await host.dismiss_receivers(request.name)
         await self._delete(request.name, timeout, event)
         return groups_pb2.DeleteGroupResponse()
 
