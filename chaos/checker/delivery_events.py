@@ -38,6 +38,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
         blames_on_proof: the cluster had feature level 7 from its start.
         narrows: the cluster had feature level 8 from its start.
         stores_leases: the leases of ``Receive`` were in the log from its start.
+        stalls: from when to when the network may have held back the messages of clients.
     """
 
     ended: float
@@ -49,6 +50,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
     blames_on_proof: bool = False
     stores_leases: bool = False
     narrows: bool = False
+    stalls: list[tuple[float, float]] = []
 
 
 class GroupDefined(msgspec.Struct, tag=True, gc=False):

@@ -22,7 +22,7 @@ DELIVERY: dict[str, str] = {
     "retry-forgotten": "A failed record comes again in time, and is remembered until it is settled.",
     "attempts-regress": "The number of an attempt rises by one with each failure, and never falls.",
     "attempts-over": "No record is tried more often than allowed, nor charged for what others did.",
-    "blame-unproven": "A death or a silence costs an attempt only of a record that its member held alone.",
+    "blame-unproven": "A record loses an attempt only if it failed, ran too long, or was lost on its own.",
     "killer-unstopped": "A record that kills its members costs its attempts and the crashes of one search.",
     "alone-too-early": "A process pauses for a suspect only after all the losses of a search.",
     "dead-and-alive": "A record is in its group or a dead letter, never both, never neither.",

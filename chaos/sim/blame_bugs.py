@@ -1,10 +1,12 @@
-"""Planted bugs that blame the wrong record for a member's death or silence."""
+"""Planted bugs that blame the wrong record for a member's death, silence or slowness."""
 
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
+from typing import Any
 
 from holdfast.chaos.sim.planting import Planted, replaced
+from holdfast.client.handlers.verdicts import Policy
 from holdfast.cluster.delivery.group import blame
 from holdfast.cluster.delivery.group.progress import FlowProgress
 
@@ -29,7 +31,19 @@ def _alone_at_once() -> AbstractContextManager[None]:
     return replaced(blame, "FACTOR", 1 << 30)
 
 
+def _wait_is_charged() -> AbstractContextManager[None]:
+    """Let a worker miss ``max_lease``, so that it keeps the records behind a long call."""
+    stock = Policy.learn
+
+    def learn(self: Policy, *given: Any) -> None:
+        stock(self, *given)
+        self.max_lease = 0.0
+
+    return replaced(Policy, "learn", learn)
+
+
 PLANTED = (
+    Planted("wait_is_charged", "max_lease charges a record that has only waited", _wait_is_charged),
     Planted("blame_by_guess", "a crash costs records an attempt that did not run alone", _blame_by_guess),
     Planted("killer_never_alone", "a record kills members for ever without an attempt", _killer_never_alone),
     Planted("search_never_narrows", "suspects keep running together after each crash", _search_never_narrows),

@@ -36,6 +36,8 @@ _CARRIED = 0.5
 _REPEATED = 0.3
 #: Seconds a quick handler takes.
 _MOMENT = 0.002
+#: A late caller pauses this many seconds. By then its lease has expired, and an unused receiver would leave.
+_LATE_S = (6.0, 7.0)
 
 _KINDS: dict[Verdict, bus_pb2.NackKind] = {
     "nack": bus_pb2.NACK_KIND_RETRY,
@@ -66,6 +68,8 @@ class Calls(Work):
         self.repeats_nacks = False
         #: A member with a stream works beside the callers.
         self.has_stream = False
+        #: Each program makes one call at a time, and often settles only after its lease has expired.
+        self.is_late = False
 
     def draw_more(self, rng: random.Random, level: int) -> None:
         """Draw every ordering, and the options and company that callers share with other members."""
@@ -78,6 +82,11 @@ class Calls(Work):
         if level >= TENANTS.level and self.ordering != "partition" and rng.random() < 0.3:
             self.draw_tenants(rng)
         super().draw_more(rng, level)
+
+    def draw_leases(self, rng: random.Random) -> None:
+        """Leave some ordered partitions to one late caller, or to two that take each other's records."""
+        if self.ordering == "partition" and not self.has_stream and rng.random() < 0.6:
+            self.is_late, self.members, self.longest = True, rng.choice((1, 1, 2)), 0.1
 
 
 def _term(token: str) -> int:
@@ -132,6 +141,8 @@ class Caller(Worker):
     def __init__(self, front: Front, history: History, name: str, work: Calls) -> None:
         super().__init__(front, history, name, work)
         self._calls = work
+        if work.is_late:
+            self.lifetime = (8.0, 20.0)
         self._channels: dict[str, grpc.aio.Channel] = {}
         #: The broker that answered last; empty: any.
         self._address = ""
@@ -157,7 +168,7 @@ class Caller(Worker):
                 return
         self._ready = True
         async with asyncio.TaskGroup() as hands:
-            for _ in range(self.rng.choice((1, 1, 3))):
+            for _ in range(1 if self._calls.is_late else self.rng.choice((1, 1, 3))):
                 hands.create_task(self._serve())
 
     async def _serve(self) -> None:
@@ -257,6 +268,8 @@ class Caller(Worker):
         together = rng.random() < 0.5
         said: list[tuple[_Item, Verdict]] = []
         left = list(items)
+        if self._calls.is_late and not self.settling and rng.random() < 0.7:
+            await self.pause(*_LATE_S)
         while left:
             slow = not self.settling and rng.random() < 0.3
             if slow and rng.random() < 0.3:
@@ -381,9 +394,11 @@ class Caller(Worker):
         answer = await self._call("Settle", request, bus_pb2.SettleResponse)
         refused = set() if answer is None else {each.token for each in answer.refused}
         ahead = earlier if self.work.ordering == "partition" else ()
+        asked, ends = started + self._certain(by_ms / 1000), dict[int, float]()
+        for each in ahead:
+            ends[each.record.partition] = min(each.over.at, ends.get(each.record.partition, asked))
         for item in items:
-            ends = [each.over.at for each in ahead if each.record.partition == item.record.partition]
-            until = min([started + self._certain(by_ms / 1000), *ends])
+            until = ends.get(item.record.partition, asked)
             in_time = self.now < item.over.at
             if answer is None:
                 # It may have been heard: then what was asked for before counts no more.

@@ -42,6 +42,8 @@ class Crew(Work):
     topics = {topic: 3, dead: 1, _MADE: 1}
     #: This share of the calls is slow.
     slow = 0.4
+    #: If true, its programs neither freeze nor end during a usual storm.
+    is_steady = False
 
     def __init__(self, rng: random.Random) -> None:
         super().__init__(rng)
@@ -65,10 +67,21 @@ class Crew(Work):
         self.hooked = rng.random() < (0.7 if self.ordering == "partition" else 0.2)
         #: Of records, those that no handler takes: one of so many.
         self.rare = rng.choice((7, 25))
+        #: A ``Tuner`` gives the group one of these values of ``max_lease`` after another.
+        self.max_leases: tuple[float | None, ...] = ()
 
     def draw_more(self, rng: random.Random, level: int) -> None:
         """Draw only a rate limit, because the decorator lacks the other options."""
         self.draw_rate_limit(rng, level)
+
+    def draw_leases(self, rng: random.Random) -> None:
+        """Give some groups a ``max_lease`` that slow calls exceed, and that may change or be lifted."""
+        if self.semantics != "at_most_once":
+            self.max_leases = rng.choice(((), (), (2.0,), (2.0,), (None, 2.0, 4.0)))
+        if self.max_leases and rng.random() < 0.7:
+            # Let records wait behind long calls, and leave out what would excuse a wrong charge.
+            self.longest, self.timeout, self.concurrency = 7.0, None, rng.choice((1, self.concurrency))
+            self.hooked, self.is_steady = False, True
 
     def bad(self, value: bytes) -> bool:
         """Does every call with it fail?"""
@@ -125,6 +138,8 @@ class Hand(Worker):
 
     def __init__(self, front: Front, history: History, name: str, work: Crew) -> None:
         super().__init__(front, history, name, work)
+        if work.is_steady:
+            self.lifetime = (30.0, 60.0)
         self._calls: HandlerNotes | None = None
         #: What it keeps of each partition that is its own: the records it has handled.
         self._kept: dict[Partition, list[int]] = {}
@@ -165,7 +180,8 @@ class Hand(Worker):
                 return
             bus.include(self._handler())
             self._look_at(bus, self._calls)
-            self._stop_sometimes()
+            if not self.work.is_steady:
+                self._stop_sometimes()
             self._bus = bus
             try:
                 if not self.stopping:

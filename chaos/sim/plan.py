@@ -103,7 +103,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
 }
 
 #: Clients draw more choices in each edition. A saved plan keeps its edition, and so repeats its run.
-FIRST_EDITION, LATEST_EDITION = 1, 2
+FIRST_EDITION, LEASES_EDITION, LATEST_EDITION = 1, 3, 3
 
 #: No run is longer, seconds.
 LONGEST = 300.0

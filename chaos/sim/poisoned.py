@@ -66,6 +66,9 @@ class Deadly(Crew):
         self.rare = rng.choice((15, 40))
         self.blocks = rng.random() < 0.25
 
+    def draw_leases(self, rng: random.Random) -> None:
+        """Draw no ``max_lease``, under which the checker could not count the crashes of a search."""
+
 
 class Victim(Hand):
     """Dies of a deadly record or stands still in its call, until the end of the storm."""

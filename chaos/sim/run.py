@@ -459,6 +459,7 @@ class Run:
             blames_on_proof=self.plan.level >= BLAME.level,
             narrows=self.plan.level >= NARROWING.level,
             stores_leases=self.plan.level >= STORED_LEASES.level,
+            stalls=[(at, min(until, self.cluster.world.now)) for at, until in self.front.clients.stalls],
         )
 
     def _look_after(self) -> None:

@@ -87,6 +87,9 @@ class Work:
         if self.ordering != "key" and not self.rejected:
             self.kept = rng.choice((0, 0, 0, _KEPT_BYTES))
 
+    def draw_leases(self, rng: random.Random) -> None:
+        """Draw the choices that plans before ``LEASES_EDITION`` lack. Only handlers and callers have some."""
+
     def draw_rate_limit(self, rng: random.Random, level: int) -> None:
         """Give some groups a limit that bursts reach, and that lets them work off a backlog in time."""
         if level >= GROUP_RATES.level and rng.random() < 0.3:

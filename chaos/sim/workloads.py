@@ -22,7 +22,7 @@ from holdfast.chaos.sim.gatekeepers import Gatekeeper
 from holdfast.chaos.sim.keyed_publishers import KeyedPublisher, KeyedTopic
 from holdfast.chaos.sim.machines import Busy, Colocated
 from holdfast.chaos.sim.operators import Clerk, Desk, Operator
-from holdfast.chaos.sim.plan import FIRST_EDITION, GUEST_LEVELS, Plan
+from holdfast.chaos.sim.plan import FIRST_EDITION, GUEST_LEVELS, LEASES_EDITION, Plan
 from holdfast.chaos.sim.poisoned import Deadly, Poisoned, Risky, Victim
 from holdfast.chaos.sim.publishers import Publisher, Straggler
 from holdfast.chaos.sim.readers import Admin, Replayer
@@ -32,6 +32,7 @@ from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.tenants import Shared
 from holdfast.chaos.sim.timers import Delayer
 from holdfast.chaos.sim.transactors import Booking, Transactor
+from holdfast.chaos.sim.tuners import Tuner
 from holdfast.chaos.sim.withdrawers import Rejecter, Withdrawer
 from holdfast.chaos.sim.workers import Fleeting, Work, Worker
 from holdfast.cluster.levels import FIRST, LATEST
@@ -139,12 +140,16 @@ class Workloads:
         work = make(drawn)
         if self._plan.edition > FIRST_EDITION:
             work.draw_more(front.cluster.world.stream(f"{guest}/more"), self._plan.level)
+        if self._plan.edition >= LEASES_EDITION:
+            work.draw_leases(front.cluster.world.stream(f"{guest}/leases"))
         self.works.append(work)
         rate = drawn.choice(work.rates)
         actors: list[Actor] = [Publisher(front, history, f"{name}p", {work.topic: 1.0}, rate)]
         actors += [member(front, history, f"{name}{at + 1}", work) for at in range(work.members)]
         if isinstance(work, Desk):
             actors.append(Operator(front, history, "operator", work))
+        if isinstance(work, Crew) and work.max_leases:
+            actors.append(Tuner(front, history, f"{name}t", work))
         if isinstance(work, Calls):
             work.clock_gain_s = self._plan.clock_gain_s
             if work.has_stream:

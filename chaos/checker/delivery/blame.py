@@ -1,4 +1,4 @@
-"""Judges which records pay for the death or the silence of a member.
+"""Judges which records pay for the death or the silence of a member, or for a handler's long call.
 
 These promises need feature level 7, so they are judged only in a run that had that level from its start.
 """
@@ -11,6 +11,7 @@ from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from holdfast.chaos.checker.delivery.order import let_go
+from holdfast.chaos.checker.delivery.overruns import Overruns
 from holdfast.chaos.checker.delivery.retries import RELEASES
 from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
 from holdfast.chaos.checker.delivery_events import Conditions, Handed, Unanswered
@@ -34,8 +35,11 @@ class _Loss(NamedTuple):
 
 
 def check(view: View, group: Group, conditions: Conditions | None, findings: Findings) -> None:
-    """Judge each record of a group, unless ``max_lease`` or a seek also ends its leases."""
-    if conditions is None or not conditions.blames_on_proof or group.sessions.bounded:
+    """Judge each record of a group, unless a seek ends its leases, or ``max_lease`` ends unknown calls."""
+    if conditions is None or not conditions.blames_on_proof:
+        return
+    overruns = Overruns(view, group, conditions)
+    if group.sessions.bounded and not overruns.are_known:
         return
     losses = _losses(group)
     kills = [kill for kill in view.of(Killed) if kill.group == group.name]
@@ -45,7 +49,7 @@ def check(view: View, group: Group, conditions: Conditions | None, findings: Fin
     for flow in group.flows:
         if not flow.sought:
             for story in flow.stories.values():
-                _judge_charges(flow, story, losses, findings)
+                _judge_charges(flow, story, losses, overruns, findings)
 
 
 def _losses(group: Group) -> list[_Loss]:
@@ -78,7 +82,9 @@ def _holds(flow: Flow, handed: Handed, at: float, until: float) -> bool:
     return not (by_partition and let_go(flow, handed, until))
 
 
-def _judge_charges(flow: Flow, story: Timeline, losses: list[_Loss], findings: Findings) -> None:
+def _judge_charges(
+    flow: Flow, story: Timeline, losses: list[_Loss], overruns: Overruns, findings: Findings
+) -> None:
     """Judge *blame-unproven*: a record loses an attempt only by its own failure, or if it was held alone."""
     sessions = flow.group.sessions
     counts = [(-math.inf, 0)]
@@ -86,7 +92,7 @@ def _judge_charges(flow: Flow, story: Timeline, losses: list[_Loss], findings: F
     counts += [(math.inf, letter.attempts) for letter in story.dead[:1]]
     releases = sum(told.outcome == "release" for told in story.told)
     for (since, before), (until, after) in pairwise(counts):
-        if after <= before:
+        if after <= before or overruns.may_charge(flow, story, since, until):
             continue
         failed = sum(told.outcome in ("nack", "reject") and since <= told.at <= until for told in story.told)
         alone = sum(

@@ -64,8 +64,10 @@ def _alive(flow: Flow, story: Timeline, findings: Findings) -> None:
             f" at {_spot(letter)}",
             since,
         )
+    # If the limit is lowered during an attempt that then costs nothing, the record dies of its earlier ones.
+    was_lowered = flow.group.least_attempts <= letter.attempts < flow.group.attempts
     for handed in story.handed:
-        if handed.attempt > letter.attempts:
+        if handed.attempt > letter.attempts + was_lowered:
             findings.add(
                 "dead-and-alive",
                 f"{flow.where}: offset {story.offset} came to session {handed.session} as attempt"

@@ -145,7 +145,8 @@ def _attempts(flow: Flow, story: Timeline, trusted: list[Handed], findings: Find
             bisect_left(given_back, after.came) // RELEASES - bisect_left(given_back, before.at) // RELEASES
         )
         if flow.group.sessions.bounded:
-            most += 1  # its lease may have been over
+            # A retry that waits behind its own hanging call uses up attempts without being handed out.
+            most += 1 + int((after.came - before.came) / flow.group.sessions.max_lease)
         if not least <= after.attempt <= most:
             expected = f"{least}" if least == most else f"{least} to {most}"
             findings.add(

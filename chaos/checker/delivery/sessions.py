@@ -138,7 +138,7 @@ class Sessions:
         self._rejoin = rejoin
         self._ack_timeout = ack_timeout
         self._handover = handover
-        self._max_lease = max_lease
+        self.max_lease = max_lease
         self._claims: list[Joined | Unanswered] = []
         self.by_name: dict[str, Session] = {}
         self.losses: list[float] = []
@@ -210,11 +210,11 @@ class Sessions:
     @property
     def bounded(self) -> bool:
         """Does a lease end though its member lives?"""
-        return self._max_lease < math.inf
+        return self.max_lease < math.inf
 
     def overdue(self, handed: Handed, done: float) -> bool:
         """May its lease have ended for its length before its client was done?"""
-        return done > handed.came + self._max_lease - SLACK
+        return done > handed.came + self.max_lease - SLACK
 
     @property
     def noticed_within(self) -> float:
@@ -234,7 +234,7 @@ class Sessions:
         """
         one = self.by_name[handed.session]
         spot = (handed.topic, handed.partition, handed.offset)
-        bound = handed.came + self._max_lease - SLACK
+        bound = handed.came + self.max_lease - SLACK
         if partition_moves:
             bound = min(bound, handed.came + self._handover - SLACK)
         if handed.asked is not None and self.conditions is not None and self.conditions.stores_leases:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Literal, Protocol
@@ -55,6 +56,17 @@ class ClientNetwork:
         self._frozen: set[str] = set()
         self._silent: set[str] = set()
         self._wires: dict[Wire, None] = {}
+        #: From the first to the second time of each item, some connection may have held its messages back.
+        self.stalls: list[tuple[float, float]] = []
+
+    def _note_stall(self) -> None:
+        """Begin or end a stall, after a link or a server has changed."""
+        is_stalled = bool(self._frozen or self._silent) or "silent" in self._cuts.values()
+        was_stalled = bool(self.stalls) and self.stalls[-1][1] == math.inf
+        if is_stalled and not was_stalled:
+            self.stalls.append((self.world.now, math.inf))
+        elif was_stalled and not is_stalled:
+            self.stalls[-1] = self.stalls[-1][0], self.world.now
 
     # -- processes come and go -------------------------------------------------------
 
@@ -62,6 +74,7 @@ class ClientNetwork:
         """A node's process listens."""
         self._servers[server.address] = server
         self._silent.discard(server.address)
+        self._note_stall()
 
     def server_died(self, address: str, how: Literal["reset", "end", "silent"] = "reset") -> None:
         """A node's process is gone.
@@ -76,6 +89,7 @@ class ClientNetwork:
             return
         if how == "silent":
             self._silent.add(address)
+        self._note_stall()
         for wire in self._wires_of(address):
             wire.server_gone(how)
 
@@ -87,17 +101,20 @@ class ClientNetwork:
     def freeze(self, address: str) -> None:
         """A node's process stands still; its kernel takes what comes, and nobody answers."""
         self._frozen.add(address)
+        self._note_stall()
         for wire in self._wires_of(address):
             wire.watch_client()
 
     def thaw(self, address: str) -> None:
         self._frozen.discard(address)
+        self._note_stall()
 
     # -- links ------------------------------------------------------------------------------
 
     def cut(self, client: str, address: str, how: Link = "silent") -> None:
         """Nothing passes between a client and a node; ``refused``: connections break and are refused."""
         self._cuts[client, address] = how
+        self._note_stall()
         for wire in self._wires_of(address):
             if wire.client == client:
                 if how == "refused":
@@ -107,6 +124,7 @@ class ClientNetwork:
 
     def heal(self, client: str, address: str) -> None:
         self._cuts.pop((client, address), None)
+        self._note_stall()
         for wire in self._wires_of(address):
             if wire.client == client:
                 wire.come_back()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from holdfast.chaos.checker.delivery_events import Conditions, FlowAtRest, Unanswered
-from holdfast.chaos.checker.handler_events import Killed
+from holdfast.chaos.checker.handler_events import Called, Killed
 from holdfast.chaos.checker.history import Event, Outcome
 
 from .delivery_kit import (
@@ -58,7 +58,17 @@ def alone_after(losses: int, *, narrows: bool = True) -> list[Event]:
     return [*events, joined("d1", 15), handed(0, 16, "d1", instead_of=16)]
 
 
+def overrun(charged: int, *stalls: tuple[float, float]) -> list[Event]:
+    """The call for the first record exceeds max_lease, and one record becomes a dead letter."""
+    return [
+        group("none", max_attempts=1, dead_letter="dead", max_lease_ms=2_000),
+        *(*log("ab"), joined("a1"), handed(0, 2), Called("a", "a.1", "g", [("t", 0, 0)], [None], 2, 9)),
+        *(letter(charged, 0, attempts=1), Conditions(100.0, blames_on_proof=True, stalls=list(stalls))),
+    ]
+
+
 BROKEN: dict[str, Broken] = {
+    "a record pays for another's long call": ("blame-unproven", "offset 1 was charged", overrun(1)),
     "a key ends on an old record": (
         "order-ends-old",
         "began offset 0 at 6.000, after session b1 had begun offset 1",
@@ -81,6 +91,8 @@ BROKEN: dict[str, Broken] = {
 }
 
 ALLOWED: dict[str, list[Event]] = {
+    "a record pays for its own long call": overrun(0),
+    "a lease expires while the network stalls": overrun(1, (9, 12)),
     "the later record follows again": [
         *(*moved_key("key")[:-1], joined("b2", 4), handed(0, 6, "b2"), told(0, 6.1, "ack", "b2")),
         *(handed(1, 6.2, "b2"), told(1, 6.3, "ack", "b2")),

@@ -65,6 +65,7 @@ WANTED: dict[str, set[str]] = {
         "search_never_narrows",
         "alone_at_once",
     },
+    "the wrong record is blamed for a long call": {"wait_is_charged"},
     "compaction": {
         "keys_collide",
         "clean_part_skipped",
