@@ -776,7 +776,7 @@ class Rival(_message.Message):
     def __init__(self, name: _Optional[str] = ..., handler: _Optional[str] = ..., topic: _Optional[str] = ...) -> None: ...
 
 class Assignment(_message.Message):
-    __slots__ = ("generation", "partitions", "missing_topics", "heartbeat_ms", "compacted_topics", "max_lease_ms", "dropped_topics")
+    __slots__ = ("generation", "partitions", "missing_topics", "heartbeat_ms", "compacted_topics", "max_lease_ms", "dropped_topics", "definition")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     MISSING_TOPICS_FIELD_NUMBER: _ClassVar[int]
@@ -784,6 +784,7 @@ class Assignment(_message.Message):
     COMPACTED_TOPICS_FIELD_NUMBER: _ClassVar[int]
     MAX_LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     DROPPED_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    DEFINITION_FIELD_NUMBER: _ClassVar[int]
     generation: int
     partitions: _containers.RepeatedCompositeFieldContainer[AssignedPartition]
     missing_topics: _containers.RepeatedScalarFieldContainer[str]
@@ -791,7 +792,8 @@ class Assignment(_message.Message):
     compacted_topics: _containers.RepeatedScalarFieldContainer[str]
     max_lease_ms: int
     dropped_topics: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, generation: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[AssignedPartition, _Mapping]]] = ..., missing_topics: _Optional[_Iterable[str]] = ..., heartbeat_ms: _Optional[int] = ..., compacted_topics: _Optional[_Iterable[str]] = ..., max_lease_ms: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ...) -> None: ...
+    definition: GroupDefinition
+    def __init__(self, generation: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[AssignedPartition, _Mapping]]] = ..., missing_topics: _Optional[_Iterable[str]] = ..., heartbeat_ms: _Optional[int] = ..., compacted_topics: _Optional[_Iterable[str]] = ..., max_lease_ms: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ...) -> None: ...
 
 class AssignedPartition(_message.Message):
     __slots__ = ("topic", "partition", "start_offset", "slot", "fence", "seek_generation")

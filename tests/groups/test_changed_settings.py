@@ -11,14 +11,9 @@ from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.testing import TestBus
 from tests.support.waiting import eventually, eventually_sync
 
-pytestmark = pytest.mark.slow
-
 SCENES = {}
 #: These settings only say where a group begins, so a running member has nothing to follow.
 ONLY_AT_THE_START = {"start", "time_basis"}
-NOT_SENT = pytest.mark.xfail(
-    reason="the leader sends this setting only in a Welcome", raises=AssertionError, strict=True
-)
 
 
 class Group:
@@ -175,7 +170,7 @@ async def test_a_change_takes_effect_for_a_running_member(group, names, way):
     await play(group)
 
 
-@pytest.mark.parametrize("way", [pytest.param("handler", marks=NOT_SENT), "join"])
+@pytest.mark.parametrize("way", ["handler", "join"])
 async def test_a_rejected_record_goes_to_a_new_dead_letter_topic(group, way):
     await group.start(way)
     await group.change(dead_letter="dead")
@@ -183,7 +178,16 @@ async def test_a_rejected_record_goes_to_a_new_dead_letter_topic(group, way):
     assert group.letters == [b"rejected"]
 
 
-@NOT_SENT
+@pytest.mark.parametrize("way", ["handler", "join"])
+async def test_a_new_max_lease_ends_a_call_that_already_hangs(group, way):
+    await group.start(way, retry=Retry(attempts=1), dead_letter="dead")
+    await group.calls(b"hangs")
+    await group.change(max_lease=3)
+    assert group.letters == []
+    await group.calls()
+    assert group.letters == [b"hangs"]
+
+
 async def test_a_worker_logs_the_new_number_of_attempts(group, caplog):
     await group.start("handler", retry=Retry(attempts=9), dead_letter="dead")
     await group.change(retry=Retry(attempts=1))

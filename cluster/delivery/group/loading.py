@@ -217,7 +217,10 @@ class Loading:
                 # happens only to an empty group whose old ordering was a default.
                 for key in list(state.partitions.by_key):
                     state.remove(key)
+            was_timed = state.definition.max_lease_ms > 0
             state.redefine(rows.definition)
+            if rows.definition.max_lease_ms and not was_timed:
+                self._admission.time_leases(now)
             self._admission.timeouts.redefined(now, rows.definition)
             state.reassign()
         first = state.members.empty

@@ -66,6 +66,7 @@ def assignment(
         generation=generation, missing_topics=missing, heartbeat_ms=_heartbeat_ms(definition)
     )
     assignment.max_lease_ms = definition.max_lease_ms
+    assignment.definition.CopyFrom(to_message(definition))
     for partition in partitions:
         flow = partition.flow
         assignment.partitions.add(
