@@ -219,7 +219,11 @@ class Operator:
         for item in reversed(self._history.items):
             if item.is_wanted and not item.is_given_up and item not in delivered:
                 with suppress(AlreadySettledError):
-                    await self._client.skip_records(GROUP, item.topic, item.partition, [item.offset])
+                    # Both calls cancel a record that waits, but by different operations.
+                    if item.offset % 2:
+                        await self._client.skip_records(GROUP, item.topic, item.partition, [item.offset])
+                    else:
+                        await self._client.discard_record(GROUP, (item.topic, item.partition, item.offset))
                     return self._give_up([item])
         return False
 

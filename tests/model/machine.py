@@ -307,7 +307,7 @@ class Shop(RuleBasedStateMachine):
 
     @step(action=one_of("retry", "dead_letter", "discard"), topic=sources, key=keys, parks=st.booleans())
     async def resolve(self, action, topic=ORDERS, key="a", parks=False):
-        """Act on each stored record of a key. Only a record that was parked is stuck."""
+        """Act on each stored record of a key. Only a discard takes a record that was never parked."""
         if parks:
             await self._consume("join", {key: "park"})
         group, act = self.model.groups["billing"], getattr(self.bus, f"{action}_record")

@@ -333,9 +333,8 @@ class Model:
 
     def resolve(self, group, record, action):
         """Retry, dead-letter or discard one record, and tell whether that is possible."""
-        if group.states[record] not in ("parked", "restored") or (
-            action == "dead_letter" and not record.event
-        ):
+        possible = WAITING if action == "discard" else ("parked", "restored")
+        if group.states[record] not in possible or (action == "dead_letter" and not record.event):
             return False
         if action == "retry":
             group.put(record, "restored")

@@ -133,7 +133,7 @@ async def test_a_transaction_cannot_consume_a_discarded_record(test, bus):
 async def test_an_action_that_is_not_possible_says_why(bus):
     await bus.create_group("g", GroupDefinition(topics=["t"]))
     with pytest.raises(FailedPreconditionError, match="has not failed"):
-        await bus.discard_record("g", FIRST)
+        await bus.retry_record("g", FIRST)
     async with bus.join("g") as member:
         await (await anext(aiter(member))).park()
     with pytest.raises(FailedPreconditionError, match="no dead-letter topic"):

@@ -166,6 +166,9 @@ def restore(
     )
     done = "discarded" if discard else "restored"
     Result({done: count}, f"{done} {counted(count, 'record')}").print()
+    if everything and not count and not discard:
+        instead = shell.command("group retry", name, all=True, replay=replay)
+        note(f"no record is parked; to deliver the records that wait for a retry now: {instead}")
     if count < len(set(places)):
         instead = shell.command("group discard" if discard else "group retry", name, "PLACE", replay=replay)
         note(

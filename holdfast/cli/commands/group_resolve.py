@@ -1,8 +1,8 @@
-"""Defines ``holdfast group retry``, ``dead-letter`` and ``discard``, which act on one stuck record."""
+"""Defines ``holdfast group retry``, ``dead-letter`` and ``discard``, which act on unsettled records."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -15,13 +15,36 @@ from holdfast.cli.framework.options import (
     record_place,
 )
 from holdfast.cli.output.results import Note, Result
+from holdfast.text.sizes import counted
+
+if TYPE_CHECKING:
+    from holdfast import Client
 
 Record = Annotated[str, typer.Argument(metavar="PLACE", help="The record, such as 'orders[0]@17'.")]
 
 
 @command()
-def retry(session: Session, name: Group, place: Record, replay: Replay = None) -> Result:
-    """Retry a waiting or parked record now, or stop treating a record as a suspect."""
+def retry(
+    session: Session,
+    name: Group,
+    place: Annotated[
+        str | None, typer.Argument(metavar="[PLACE]", help="The record, such as 'orders[0]@17'.")
+    ] = None,
+    everything: Annotated[
+        bool, typer.Option("--all", help="Select all records that wait for a retry or are parked.")
+    ] = False,
+    replay: Replay = None,
+) -> Result:
+    """Retry waiting or parked records now, or stop treating them as suspects.
+
+    Each record keeps its count of attempts.
+
+    Example: holdfast group retry billing --all
+    """
+    if everything == (place is not None):
+        raise typer.BadParameter("name either one record, such as 'orders[0]@17', or all by --all.")
+    if place is None:
+        return session.call(lambda bus: _retry_all(bus, name, replay, session.timeout))
     at = record_place(place, "PLACE")
     held_by = session.call(
         lambda bus: bus.retry_record(name, at, replay=replay, timeout=session.timeout)
@@ -39,11 +62,26 @@ def dead_letter(session: Session, name: Group, place: Record, replay: Replay = N
 
 @command()
 def discard(session: Session, name: Group, place: Record, replay: Replay = None, yes: Yes = False) -> Result:
-    """Settle a stuck record without handling it."""
+    """Settle a record without handling it.
+
+    The record may be stuck, or still wait for its first delivery, so this command cancels a queued job.
+    """
     at = record_place(place, "PLACE")
     confirm(yes, f"this settles {place} unhandled", f"Settle {place} unhandled?", "nothing was settled")
     done = session.call(lambda bus: bus.discard_record(name, at, replay=replay, timeout=session.timeout))
     return _result(place, "was discarded", done.held_by)
+
+
+async def _retry_all(bus: Client, name: str, replay: str | None, timeout: float | None) -> Result:
+    records = await bus.retries(name, replay=replay, timeout=timeout)
+    done = await bus.resolve_records(name, records, "retry", replay=replay, timeout=timeout)
+    held = sum(each.held_by is not None for each in done)
+    due = len(done) - held
+    return Result(
+        {"retried": due, "held": held},
+        f"{counted(due, 'record')} {'is' if due == 1 else 'are'} due now",
+        Note(f"left unchanged, because already delivered: {counted(held, 'record')}") if held else None,
+    )
 
 
 def _result(place: str, outcome: str, held_by: str | None) -> Result:

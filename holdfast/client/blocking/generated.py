@@ -686,7 +686,15 @@ class BlockingCalls:
         replay: str | None = None,
         timeout: Duration | None = None,
     ) -> Resolved:
-        """Settle a stuck record without handling it. See ``retry_record`` for the arguments and errors."""
+        """Settle a record without handling it. See ``retry_record`` for the arguments.
+
+        The record may be stuck, or still wait for its first delivery, so this call cancels a queued job.
+
+        Raises:
+            AlreadySettledError: the group has settled the record.
+            FailedPreconditionError: the record does not exist, or the group does not read it.
+            LimitExceededError: the record lies too far past the group's oldest unsettled record.
+        """
         return self._inner.run(self._client.discard_record(group, place, replay=replay, timeout=timeout))
 
     def erase(
@@ -1235,9 +1243,19 @@ class BlockingCalls:
         group: str,
         records: Iterable[RetryingRecord],
         action: Literal["retry", "dead-letter", "discard"],
+        *,
+        replay: str | None = None,
+        timeout: Duration | None = None,
     ) -> list[Resolved]:
-        """Apply ``action`` to ``records`` from ``retries``, skipping settled ones. The call is not atomic."""
-        return self._inner.run(self._client.resolve_records(group, records, action))
+        """Apply ``action`` to ``records`` from ``retries``, skipping settled ones. The call is not atomic.
+
+        Args:
+            replay: act on the records in this named replay of the group.
+            timeout: the time limit of each request, which covers up to 251 records.
+        """
+        return self._inner.run(
+            self._client.resolve_records(group, records, action, replay=replay, timeout=timeout)
+        )
 
     @deprecated("use restore_parked; this call does not restore a backup", category=None)
     def restore(

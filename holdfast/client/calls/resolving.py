@@ -73,7 +73,15 @@ class ResolvingCalls(Calls):
         replay: str | None = None,
         timeout: Duration | None = None,
     ) -> Resolved:
-        """Settle a stuck record without handling it. See ``retry_record`` for the arguments and errors."""
+        """Settle a record without handling it. See ``retry_record`` for the arguments.
+
+        The record may be stuck, or still wait for its first delivery, so this call cancels a queued job.
+
+        Raises:
+            AlreadySettledError: the group has settled the record.
+            FailedPreconditionError: the record does not exist, or the group does not read it.
+            LimitExceededError: the record lies too far past the group's oldest unsettled record.
+        """
         return await self._resolve(group, place, groups_pb2.RESOLUTION_DISCARD, replay, timeout)
 
     async def resolve_records(
@@ -81,18 +89,28 @@ class ResolvingCalls(Calls):
         group: str,
         records: Iterable[RetryingRecord],
         action: Literal["retry", "dead-letter", "discard"],
+        *,
+        replay: str | None = None,
+        timeout: Duration | None = None,
     ) -> list[Resolved]:
-        """Apply ``action`` to ``records`` from ``retries``, skipping settled ones. The call is not atomic."""
+        """Apply ``action`` to ``records`` from ``retries``, skipping settled ones. The call is not atomic.
+
+        Args:
+            replay: act on the records in this named replay of the group.
+            timeout: the time limit of each request, which covers up to 251 records.
+        """
         resolution = "RESOLUTION_" + action.upper().replace("-", "_")
         if resolution not in groups_pb2.Resolution.DESCRIPTOR.values_by_name:
             raise InvalidArgumentError(f"action is 'retry', 'dead-letter' or 'discard', not {action!r}")
         places, done = sorted({(it.topic, it.partition, it.offset) for it in records}), list[Resolved]()
         while places:
             first = places.pop(0)
-            ask = groups_pb2.ResolveRecordRequest(group=group, place=to_place(first), resolution=resolution)
+            ask = groups_pb2.ResolveRecordRequest(
+                group=group, place=to_place(first), resolution=resolution, replay=replay
+            )
             ask.more_offsets.extend(it[2] for it in places[:_MAX_MORE] if it[:2] == first[:2])
             with suppress(AlreadySettledError):
-                answer = await self._connected.call(Groups.ResolveRecord, ask, None)
+                answer = await self._connected.call(Groups.ResolveRecord, ask, timeout)
                 done += [Resolved(member or None) for member in (answer.member, *answer.more_members)]
                 del places[: len(answer.more_members)]
         return done

@@ -1,4 +1,4 @@
-"""Lets an operator retry, dead-letter or discard one stuck record.
+"""Lets an operator retry, dead-letter or discard one stuck record, or discard one that still waits.
 
 Each action is the ``SettleOp`` that the group's coordinator would propose for a record that is due, rejected
 or acknowledged. So the log alone decides between an operator and a member that settle the same record.
@@ -17,6 +17,7 @@ from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.names import check_name
 from holdfast.cluster.state.group_view import definition_of
+from holdfast.cluster.state.replay_view import find_replay
 from holdfast.conditions.deletions import is_from_erase
 from holdfast.errors import (
     AlreadySettledError,
@@ -66,6 +67,31 @@ def _event(request: groups_pb2.ResolveRecordRequest) -> AuditEvent:
     return AuditEvent(_ACTIONS.get(request.resolution, "resolve record"), f"group:{request.group}", request)
 
 
+def _check_awaited(
+    reader: Reader, request: groups_pb2.ResolveRecordRequest, name: str, place: RecordLocation
+) -> None:
+    """Check that a record exists, and that the group or its replay is going to read it."""
+    named = format_place(place.topic.name, place.partition, place.offset)
+    about = groups.read(reader, name)
+    definition = None if about is None else definition_of(about)
+    if definition is None or not definition.reads(place.topic.name):
+        who = f"replay {request.replay!r}" if request.replay else f"group {request.group!r}"
+        raise FailedPreconditionError(
+            f"{who} does not read the topic of {named}; see {command('where', named)}"
+        )
+    state = partitions.read_state(reader, place.topic.id, place.partition)
+    if state is None or not state.start_offset <= place.offset < state.next_offset:
+        raise FailedPreconditionError(
+            f"there is no record {named}; see {command('topic describe', place.topic.name)}"
+        )
+    if request.replay and (replay := find_replay(reader, request.replay)):
+        ends = next((list(it.ends) for it in replay.row.windows if it.topic_id == place.topic.id), [])
+        if place.partition >= len(ends) or place.offset >= ends[place.partition]:
+            raise FailedPreconditionError(
+                f"replay {request.replay!r} ends before {named}; name no replay to discard the live record"
+            )
+
+
 class ResolveRecordService(Service):
     """Serves ``ResolveRecord``. The leader answers, because it knows which member holds a record."""
 
@@ -73,11 +99,12 @@ class ResolveRecordService(Service):
     async def resolve(
         self, request: groups_pb2.ResolveRecordRequest, timeout: float, event: AuditEvent
     ) -> groups_pb2.ResolveRecordResponse:
-        """Act on a record that has failed, is parked, or is held by a member.
+        """Act on a record that has failed, is parked, or is held by a member. A discard takes any record.
 
         Raises:
             AlreadySettledError: the group has settled the record.
-            FailedPreconditionError: the record is not stuck, or cannot become a dead letter.
+            FailedPreconditionError: the record is not stuck, is not the group's, or cannot become a dead
+                letter.
         """
         check_name(request.group, what="group", field="group")
         if request.resolution not in _ACTIONS:
@@ -159,10 +186,12 @@ class ResolveRecordService(Service):
                 f"group {request.group!r} has already settled {named}; see holdfast where '{named}'"
             )
         if row is None and (live is None or not live.flow.has_begun(offset)):
-            raise FailedPreconditionError(
-                f"{named} has not failed in group {request.group!r}, and no worker holds it; "
-                f"see {command('group retries', request.group, replay=request.replay)}"
-            )
+            if request.resolution != groups_pb2.RESOLUTION_DISCARD:
+                raise FailedPreconditionError(
+                    f"{named} has not failed in group {request.group!r}, and no worker holds it; "
+                    f"see {command('group retries', request.group, replay=request.replay)}"
+                )
+            _check_awaited(reader, request, name, place)
         failed = None if live is None else live.flow.retrying.get(offset)
         is_pending = failed is not None and (failed.charged or row is None)
         # Refuse while the record's last failure is not stored yet. A discard is exempt: it does not need that
