@@ -128,6 +128,11 @@ def _sought_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> ChangedStat
     return state
 
 
+def _paused_group(context: EntryContext, op: log_pb2.PauseGroupOp) -> ChangedState | None:
+    row = groups.read(context.w, check_group_name(op.group))
+    return None if row is None else ChangedState(paused=stored(row).paused_at_us > 0)
+
+
 def _place_group(state: ChangedState, context: EntryContext, group: str, chosen: list[TopicRow]) -> None:
     _place(state, chosen, lambda: position_in(context.w, group, chosen, indexed_start))
 
@@ -188,6 +193,7 @@ _READERS: Mapping[str, Callable[[EntryContext, Any], ChangedState | None]] = {
     **dict.fromkeys(("set_schema", "delete_schema"), _schema),
     **dict.fromkeys(("put_group", "delete_group"), _group),
     "seek_group": _sought_group,
+    "pause_group": _paused_group,
     **dict.fromkeys(("set_route", "seek_route", "delete_route"), _route),
     **dict.fromkeys(("set_schedule", "pause_schedule", "delete_schedule"), _schedule),
     **dict.fromkeys(("start_replay", "change_replay", "cancel_replay"), _replay),

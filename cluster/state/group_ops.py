@@ -82,6 +82,20 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
     return _result(context, name)
 
 
+def pause_group(context: EntryContext, op: log_pb2.PauseGroupOp) -> log_pb2.OpResult:
+    """Pause or resume a group and its named replay. A repeat changes nothing."""
+    w, name = context.w, check_group_name(op.group)
+    if (row := groups.read(w, name)) is None or definition_of(row) is None:
+        raise unknown_group(name)
+    about = stored(row)
+    if op.paused != bool(about.paused_at_us):
+        about.paused_at_us = context.time_us if op.paused else 0
+        groups.write(w, name, GroupRow(row.held, row.generation, about.SerializeToString(deterministic=True)))
+        context.groups_changed.add(name)
+        follow_definition(context, about)
+    return _result(context, name)
+
+
 def delete_group(context: EntryContext, op: log_pb2.DeleteGroupOp) -> log_pb2.OpResult:
     """Delete a group and all it holds, at most ``step_rows`` rows of a table; the group itself goes last.
 

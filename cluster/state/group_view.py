@@ -40,6 +40,7 @@ def group_message(
         created_at_us=about.created_at_us,
         redeliveries=about.redeliveries,
         revision=about.revision,
+        paused_at_us=about.paused_at_us,
     )
     if about.HasField("definition"):
         found.definition.CopyFrom(about.definition)

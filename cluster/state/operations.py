@@ -15,7 +15,7 @@ from holdfast.cluster.state.change_retention import expire_changes
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.erase import erase, erase_step
 from holdfast.cluster.state.fire import fire
-from holdfast.cluster.state.group_ops import delete_group, put_group
+from holdfast.cluster.state.group_ops import delete_group, pause_group, put_group
 from holdfast.cluster.state.idempotency import expire_idempotency_entries
 from holdfast.cluster.state.maintenance import expire_producers, trim
 from holdfast.cluster.state.measure import measure
@@ -109,6 +109,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "rewind_clock": Operation(rewind_clock, since.CLOCK_REWINDS, Touches.PARTITIONS | Touches.PRODUCERS),
     "commit_offsets": Operation(commit_offsets),
     "put_group": Operation(put_group),
+    "pause_group": Operation(pause_group, since.GROUP_PAUSES),
     "reshape": Operation(reshape),
     "hold": Operation(hold, since.STORED_LEASES),
     "seek_group": Operation(seek_group),

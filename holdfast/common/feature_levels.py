@@ -135,3 +135,5 @@ WITHDRAWALS = Feature(9, "withdrawing records needs")
 DAMAGE_REPORTS = Feature(9, "reports of damage need")
 
 PIECES = Feature(10, "storing a large log entry in pieces needs")
+#: An older leader would ignore a pause, and deliver the records.
+GROUP_PAUSES = Feature(10, "pausing a group needs")

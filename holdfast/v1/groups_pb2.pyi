@@ -126,7 +126,7 @@ BOTTLENECK_FAILING: Bottleneck
 BOTTLENECK_RATE_LIMIT: Bottleneck
 
 class Group(_message.Message):
-    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics", "position", "warnings", "skipped_letters")
+    __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics", "position", "warnings", "skipped_letters", "paused_at_us")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -143,6 +143,7 @@ class Group(_message.Message):
     POSITION_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_AT_US_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: _bus_pb2.GroupDefinition
     generation: int
@@ -159,7 +160,16 @@ class Group(_message.Message):
     position: str
     warnings: _containers.RepeatedScalarFieldContainer[str]
     skipped_letters: SkippedLetters
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ..., missed_records: _Optional[_Union[MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ..., position: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., skipped_letters: _Optional[_Union[SkippedLetters, _Mapping]] = ...) -> None: ...
+    paused_at_us: int
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., generation: _Optional[int] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[GroupPartition, _Mapping]]] = ..., filter_errors: _Optional[_Union[FilterErrors, _Mapping]] = ..., missed: _Optional[int] = ..., missed_records: _Optional[_Union[MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., dropped_topics: _Optional[_Iterable[str]] = ..., position: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., skipped_letters: _Optional[_Union[SkippedLetters, _Mapping]] = ..., paused_at_us: _Optional[int] = ...) -> None: ...
+
+class PauseGroupRequest(_message.Message):
+    __slots__ = ("name", "paused")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    paused: bool
+    def __init__(self, name: _Optional[str] = ..., paused: bool = ...) -> None: ...
 
 class SkippedLetters(_message.Message):
     __slots__ = ("count", "last_topic")

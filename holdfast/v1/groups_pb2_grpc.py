@@ -54,6 +54,11 @@ class GroupsStub(object):
                 request_serializer=holdfast_dot_v1_dot_groups__pb2.SeekGroupRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_groups__pb2.Group.FromString,
                 _registered_method=True)
+        self.PauseGroup = channel.unary_unary(
+                '/holdfast.v1.Groups/PauseGroup',
+                request_serializer=holdfast_dot_v1_dot_groups__pb2.PauseGroupRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_groups__pb2.Group.FromString,
+                _registered_method=True)
         self.DeleteGroup = channel.unary_unary(
                 '/holdfast.v1.Groups/DeleteGroup',
                 request_serializer=holdfast_dot_v1_dot_groups__pb2.DeleteGroupRequest.SerializeToString,
@@ -131,6 +136,13 @@ class GroupsServicer(object):
     def SeekGroup(self, request, context):
         """Moves the group's position. The group forgets its acks and retries in these partitions. Members lose their
         claims on the partitions, which are assigned again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PauseGroup(self, request, context):
+        """Stops or resumes all deliveries of a group and its named replay. From feature level 10 on.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -227,6 +239,11 @@ def add_GroupsServicer_to_server(servicer, server):
             'SeekGroup': grpc.unary_unary_rpc_method_handler(
                     servicer.SeekGroup,
                     request_deserializer=holdfast_dot_v1_dot_groups__pb2.SeekGroupRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_groups__pb2.Group.SerializeToString,
+            ),
+            'PauseGroup': grpc.unary_unary_rpc_method_handler(
+                    servicer.PauseGroup,
+                    request_deserializer=holdfast_dot_v1_dot_groups__pb2.PauseGroupRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_groups__pb2.Group.SerializeToString,
             ),
             'DeleteGroup': grpc.unary_unary_rpc_method_handler(
@@ -387,6 +404,33 @@ class Groups(object):
             target,
             '/holdfast.v1.Groups/SeekGroup',
             holdfast_dot_v1_dot_groups__pb2.SeekGroupRequest.SerializeToString,
+            holdfast_dot_v1_dot_groups__pb2.Group.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PauseGroup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Groups/PauseGroup',
+            holdfast_dot_v1_dot_groups__pb2.PauseGroupRequest.SerializeToString,
             holdfast_dot_v1_dot_groups__pb2.Group.FromString,
             options,
             channel_credentials,

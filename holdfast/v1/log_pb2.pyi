@@ -78,7 +78,7 @@ ADDRESS_KIND_CLIENT: AddressKind
 ADDRESS_KIND_PEER: AddressKind
 
 class Op(_message.Message):
-    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "report_damage", "forget_chunks", "set_archive", "check_archive", "open_object", "store_chunks", "settle_objects", "add_trace", "hold", "expire_changes", "repair_route", "principal")
+    __slots__ = ("append", "create_topic", "update_topic", "delete_topic", "commit_offsets", "trim", "expire_producers", "put_group", "reshape", "settle", "transact", "seek_group", "delete_group", "expire_marks", "sweep", "restore", "change_access", "audited", "change_quota", "rewind_clock", "fire", "set_schedule", "delete_schedule", "set_route", "delete_route", "route_step", "start_replay", "change_replay", "cancel_replay", "rewrite", "compacted", "erase", "erase_step", "measure", "seek_route", "pause_schedule", "set_schema", "delete_schema", "report_damage", "forget_chunks", "set_archive", "check_archive", "open_object", "store_chunks", "settle_objects", "add_trace", "hold", "expire_changes", "repair_route", "pause_group", "principal")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     UPDATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -128,6 +128,7 @@ class Op(_message.Message):
     HOLD_FIELD_NUMBER: _ClassVar[int]
     EXPIRE_CHANGES_FIELD_NUMBER: _ClassVar[int]
     REPAIR_ROUTE_FIELD_NUMBER: _ClassVar[int]
+    PAUSE_GROUP_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     append: AppendOp
     create_topic: CreateTopicOp
@@ -178,8 +179,9 @@ class Op(_message.Message):
     hold: HoldOp
     expire_changes: ExpireChangesOp
     repair_route: RepairRouteOp
+    pause_group: PauseGroupOp
     principal: str
-    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., report_damage: _Optional[_Union[ReportDamageOp, _Mapping]] = ..., forget_chunks: _Optional[_Union[ForgetChunksOp, _Mapping]] = ..., set_archive: _Optional[_Union[SetArchiveOp, _Mapping]] = ..., check_archive: _Optional[_Union[ArchiveCheck, _Mapping]] = ..., open_object: _Optional[_Union[OpenObjectOp, _Mapping]] = ..., store_chunks: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., settle_objects: _Optional[_Union[SettleObjectsOp, _Mapping]] = ..., add_trace: _Optional[_Union[AddTraceOp, _Mapping]] = ..., hold: _Optional[_Union[HoldOp, _Mapping]] = ..., expire_changes: _Optional[_Union[ExpireChangesOp, _Mapping]] = ..., repair_route: _Optional[_Union[RepairRouteOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, append: _Optional[_Union[AppendOp, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopicOp, _Mapping]] = ..., update_topic: _Optional[_Union[UpdateTopicOp, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopicOp, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsetsOp, _Mapping]] = ..., trim: _Optional[_Union[TrimOp, _Mapping]] = ..., expire_producers: _Optional[_Union[ExpireProducersOp, _Mapping]] = ..., put_group: _Optional[_Union[PutGroupOp, _Mapping]] = ..., reshape: _Optional[_Union[ReshapeOp, _Mapping]] = ..., settle: _Optional[_Union[SettleOp, _Mapping]] = ..., transact: _Optional[_Union[TransactOp, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroupOp, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroupOp, _Mapping]] = ..., expire_marks: _Optional[_Union[ExpireMarksOp, _Mapping]] = ..., sweep: _Optional[_Union[SweepOp, _Mapping]] = ..., restore: _Optional[_Union[RestoreOp, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessOp, _Mapping]] = ..., audited: _Optional[_Union[AuditedOp, _Mapping]] = ..., change_quota: _Optional[_Union[ChangeQuotaOp, _Mapping]] = ..., rewind_clock: _Optional[_Union[RewindClockOp, _Mapping]] = ..., fire: _Optional[_Union[FireOp, _Mapping]] = ..., set_schedule: _Optional[_Union[SetScheduleOp, _Mapping]] = ..., delete_schedule: _Optional[_Union[DeleteScheduleOp, _Mapping]] = ..., set_route: _Optional[_Union[SetRouteOp, _Mapping]] = ..., delete_route: _Optional[_Union[DeleteRouteOp, _Mapping]] = ..., route_step: _Optional[_Union[RouteStepOp, _Mapping]] = ..., start_replay: _Optional[_Union[StartReplayOp, _Mapping]] = ..., change_replay: _Optional[_Union[ChangeReplayOp, _Mapping]] = ..., cancel_replay: _Optional[_Union[CancelReplayOp, _Mapping]] = ..., rewrite: _Optional[_Union[RewriteOp, _Mapping]] = ..., compacted: _Optional[_Union[CompactedOp, _Mapping]] = ..., erase: _Optional[_Union[_erasures_pb2.Erasure, _Mapping]] = ..., erase_step: _Optional[_Union[EraseStepOp, _Mapping]] = ..., measure: _Optional[_Union[MeasureOp, _Mapping]] = ..., seek_route: _Optional[_Union[SeekRouteOp, _Mapping]] = ..., pause_schedule: _Optional[_Union[PauseScheduleOp, _Mapping]] = ..., set_schema: _Optional[_Union[SetSchemaOp, _Mapping]] = ..., delete_schema: _Optional[_Union[DeleteSchemaOp, _Mapping]] = ..., report_damage: _Optional[_Union[ReportDamageOp, _Mapping]] = ..., forget_chunks: _Optional[_Union[ForgetChunksOp, _Mapping]] = ..., set_archive: _Optional[_Union[SetArchiveOp, _Mapping]] = ..., check_archive: _Optional[_Union[ArchiveCheck, _Mapping]] = ..., open_object: _Optional[_Union[OpenObjectOp, _Mapping]] = ..., store_chunks: _Optional[_Union[StoreChunksOp, _Mapping]] = ..., settle_objects: _Optional[_Union[SettleObjectsOp, _Mapping]] = ..., add_trace: _Optional[_Union[AddTraceOp, _Mapping]] = ..., hold: _Optional[_Union[HoldOp, _Mapping]] = ..., expire_changes: _Optional[_Union[ExpireChangesOp, _Mapping]] = ..., repair_route: _Optional[_Union[RepairRouteOp, _Mapping]] = ..., pause_group: _Optional[_Union[PauseGroupOp, _Mapping]] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class AppendOp(_message.Message):
     __slots__ = ("topic_id", "producer_id", "producer_epoch", "batches", "schema_revision")
@@ -518,7 +520,7 @@ class GroupFloor(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries", "revision", "skipped_letters", "letter_skipped_at", "before_workers")
+    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries", "revision", "skipped_letters", "letter_skipped_at", "before_workers", "paused_at_us")
     class MissedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -543,6 +545,7 @@ class GroupRow(_message.Message):
     SKIPPED_LETTERS_FIELD_NUMBER: _ClassVar[int]
     LETTER_SKIPPED_AT_FIELD_NUMBER: _ClassVar[int]
     BEFORE_WORKERS_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_AT_US_FIELD_NUMBER: _ClassVar[int]
     definition: _bus_pb2.GroupDefinition
     implicit: bool
     created_at_us: int
@@ -560,7 +563,16 @@ class GroupRow(_message.Message):
     skipped_letters: _groups_pb2.SkippedLetters
     letter_skipped_at: int
     before_workers: _bus_pb2.GroupDefinition
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., skipped_letters: _Optional[_Union[_groups_pb2.SkippedLetters, _Mapping]] = ..., letter_skipped_at: _Optional[int] = ..., before_workers: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ...) -> None: ...
+    paused_at_us: int
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., skipped_letters: _Optional[_Union[_groups_pb2.SkippedLetters, _Mapping]] = ..., letter_skipped_at: _Optional[int] = ..., before_workers: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., paused_at_us: _Optional[int] = ...) -> None: ...
+
+class PauseGroupOp(_message.Message):
+    __slots__ = ("group", "paused")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    paused: bool
+    def __init__(self, group: _Optional[str] = ..., paused: bool = ...) -> None: ...
 
 class PutGroupOp(_message.Message):
     __slots__ = ("group", "definition", "create_only", "implicit", "replaces", "by_worker")

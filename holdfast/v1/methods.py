@@ -131,6 +131,7 @@ class Groups:
     GetGroup = Method[groups_pb2.GetGroupRequest, groups_pb2.Group]("/holdfast.v1.Groups/GetGroup", groups_pb2.Group)
     ListGroups = Method[groups_pb2.ListGroupsRequest, groups_pb2.ListGroupsResponse]("/holdfast.v1.Groups/ListGroups", groups_pb2.ListGroupsResponse)
     SeekGroup = Method[groups_pb2.SeekGroupRequest, groups_pb2.Group]("/holdfast.v1.Groups/SeekGroup", groups_pb2.Group)
+    PauseGroup = Method[groups_pb2.PauseGroupRequest, groups_pb2.Group]("/holdfast.v1.Groups/PauseGroup", groups_pb2.Group)
     DeleteGroup = Method[groups_pb2.DeleteGroupRequest, groups_pb2.DeleteGroupResponse]("/holdfast.v1.Groups/DeleteGroup", groups_pb2.DeleteGroupResponse)
     GetLag = Method[groups_pb2.GetLagRequest, groups_pb2.GetLagResponse]("/holdfast.v1.Groups/GetLag", groups_pb2.GetLagResponse)
     ListRetries = Method[groups_pb2.ListRetriesRequest, groups_pb2.ListRetriesResponse]("/holdfast.v1.Groups/ListRetries", groups_pb2.ListRetriesResponse)

@@ -186,6 +186,8 @@ def test_the_client_has_exactly_the_public_methods() -> None:
         "revoke_token",
         "run",
         "seek_group",
+        "pause_group",
+        "resume_group",
         "rewind_clock",
         "send",
         "set_quota",

@@ -61,6 +61,8 @@ async def groups(test, bus):
     await bus.seek_group("g", "t", "earliest")
     await bus.seek_group("g", None, await bus.group_position("g"))
     assert await bus.lag("g")
+    assert (await bus.pause_group("g")).paused_at
+    assert not (await bus.resume_group("g")).paused_at
     async with bus.join("g") as member:
         assert (await anext(aiter(member))).value == b"0"
     async with bus.subscribe("t", "plain", initial="earliest") as subscription:

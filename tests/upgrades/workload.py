@@ -53,6 +53,7 @@ async def _groups(test, bus):
     position = await bus.group_position("g")
     await bus.seek_group("g", None, position)
     await bus.create_group("at-position", GroupDefinition(topics="a", start=position))
+    await bus.pause_group("at-position")
 
 
 async def _topics(test, bus):

@@ -886,6 +886,17 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.lag(group, linearizable=linearizable, timeout=timeout))
 
+    def pause_group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
+        """Stop the deliveries of a group and of its named replay, until ``resume_group`` is called.
+
+        Running calls finish, and their outcomes count. Pausing a paused group changes nothing.
+
+        Raises:
+            UnknownGroupError: the group does not exist.
+            FailedPreconditionError: the cluster is below feature level 10.
+        """
+        return self._inner.run(self._client.pause_group(name, timeout=timeout))
+
     def pause_replay(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
         """Pause a named replay. Running calls finish, and workers release their prefetched records.
 
@@ -1302,6 +1313,14 @@ class BlockingCalls:
         return self._inner.run(
             self._client.restore_parked(group, places, discard=discard, replay=replay, timeout=timeout)
         )
+
+    def resume_group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
+        """Let a paused group continue. All retries that became due during the pause are due at once.
+
+        Raises:
+            HoldfastError: the errors of ``pause_group``.
+        """
+        return self._inner.run(self._client.resume_group(name, timeout=timeout))
 
     def resume_replay(
         self, name: str, *, rate: float | str | None = None, timeout: Duration | None = None

@@ -213,6 +213,7 @@ class GroupInfo:
         dropped_topics: the topics and patterns that a running handler names but the definition lacks.
         skipped_letters, last_skipped_topic: how many dead letters of dead letters the group has skipped
             behind a pattern, and the topic of the last one.
+        paused_at: when the group was paused, or None if it is not paused.
     """
 
     name: str
@@ -234,6 +235,7 @@ class GroupInfo:
     dropped_topics: tuple[str, ...] = ()
     skipped_letters: int = 0
     last_skipped_topic: str = ""
+    paused_at: datetime | None = None
 
     @property
     def skipped_letters_in_words(self) -> str:
@@ -483,6 +485,7 @@ def from_group(group: groups_pb2.Group) -> GroupInfo:
         redeliveries={each.cause: each.count for each in group.redeliveries},
         last_redelivery_at={each.cause: moment(each.last_at_us) for each in group.redeliveries},
         revision=group.revision,
+        paused_at=moment(group.paused_at_us) if group.paused_at_us else None,
         skipped_letters=group.skipped_letters.count,
         last_skipped_topic=group.skipped_letters.last_topic,
         dropped_topics=tuple(group.dropped_topics),

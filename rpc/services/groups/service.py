@@ -206,6 +206,20 @@ class GroupsService(Service):
         return answer
 
     @call(
+        "Groups/PauseGroup",
+        on_group("manage", "name"),
+        audit=lambda it: AuditEvent("pause group" if it.paused else "resume group", f"group:{it.name}"),
+    )
+    async def pause_group(
+        self, request: groups_pb2.PauseGroupRequest, timeout: float, event: AuditEvent
+    ) -> groups_pb2.Group:
+        """Pause or resume a group. Running calls go on, and their outcomes count."""
+        check_name(request.name, what="group", field="name")
+        op = log_pb2.Op(pause_group=log_pb2.PauseGroupOp(group=request.name, paused=request.paused))
+        await self._node.level.require(op)
+        return (await self._node.submit(op, timeout, event))[0].group
+
+    @call(
         "Groups/DeleteGroup",
         on_group("manage", "name"),
         audit=lambda request: AuditEvent("delete group", f"group:{request.name}"),
