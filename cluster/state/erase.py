@@ -133,6 +133,7 @@ def erase_step(
         withdrawal.note_removed(w, op)
         progress.withdrawal.records[list(progress.topic_ids).index(op.topic_id)] += op.records
         progress.withdrawal.late_copies += op.records if op.late_copies else 0
+    context.topics_changed |= op.records > 0  # This makes groups recall the removed records.
     progress.revision += 1
     progress.records += op.records
     progress.delayed += len(places)

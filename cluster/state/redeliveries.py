@@ -16,3 +16,4 @@ class Cause(StrEnum):
     LEADER_CHANGE = "leader_change"
     HANDOVER = "handover"  # The member gave the record back or left, or the partition moved.
     SEEK = "seek"
+    RECALL = "recall"  # The leader asked for the records that the member had not begun.

@@ -52,3 +52,10 @@ def idempotency_ttl_advice(topic: str) -> str:
         f"`holdfast topic update {topic} --idempotency-ttl 1h`, set idempotency_ttl in the set-up file, "
         f"or call change_topic({topic!r}, idempotency_ttl='1h')"
     )
+
+
+def group_pause_news(group: str, *, is_paused: bool) -> str:
+    """Tell a consumer that its group has been paused or resumed."""
+    if not is_paused:
+        return "the group has been resumed"
+    return f"the group is paused, and delivers no records until `holdfast group resume {group}`"

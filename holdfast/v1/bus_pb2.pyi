@@ -740,7 +740,7 @@ class SubscribeResponse(_message.Message):
     def __init__(self, assignment: _Optional[_Union[Assignment, _Mapping]] = ..., delivery: _Optional[_Union[Delivery, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., ack_refused: _Optional[_Union[AckRefused, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., settled: _Optional[_Union[Settled, _Mapping]] = ..., paused: _Optional[_Union[Paused, _Mapping]] = ..., revoking: _Optional[_Union[Revoking, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., notice: _Optional[_Union[Notice, _Mapping]] = ..., replay: _Optional[_Union[ReplayOffer, _Mapping]] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("protocol", "member_id", "session", "definition", "heartbeat_ms", "kept", "note", "selects_copies", "group_created_at_us", "before_workers", "rival")
+    __slots__ = ("protocol", "member_id", "session", "definition", "heartbeat_ms", "kept", "note", "selects_copies", "group_created_at_us", "before_workers", "rival", "is_paused")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
@@ -752,6 +752,7 @@ class Welcome(_message.Message):
     GROUP_CREATED_AT_US_FIELD_NUMBER: _ClassVar[int]
     BEFORE_WORKERS_FIELD_NUMBER: _ClassVar[int]
     RIVAL_FIELD_NUMBER: _ClassVar[int]
+    IS_PAUSED_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     member_id: str
     session: str
@@ -763,7 +764,8 @@ class Welcome(_message.Message):
     group_created_at_us: int
     before_workers: GroupDefinition
     rival: Rival
-    def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ..., selects_copies: bool = ..., group_created_at_us: _Optional[int] = ..., before_workers: _Optional[_Union[GroupDefinition, _Mapping]] = ..., rival: _Optional[_Union[Rival, _Mapping]] = ...) -> None: ...
+    is_paused: bool
+    def __init__(self, protocol: _Optional[int] = ..., member_id: _Optional[str] = ..., session: _Optional[str] = ..., definition: _Optional[_Union[GroupDefinition, _Mapping]] = ..., heartbeat_ms: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[Holding, _Mapping]]] = ..., note: _Optional[str] = ..., selects_copies: bool = ..., group_created_at_us: _Optional[int] = ..., before_workers: _Optional[_Union[GroupDefinition, _Mapping]] = ..., rival: _Optional[_Union[Rival, _Mapping]] = ..., is_paused: bool = ...) -> None: ...
 
 class Rival(_message.Message):
     __slots__ = ("name", "handler", "topic")
@@ -812,12 +814,14 @@ class AssignedPartition(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., slot: _Optional[int] = ..., fence: _Optional[int] = ..., seek_generation: _Optional[int] = ...) -> None: ...
 
 class Revoking(_message.Message):
-    __slots__ = ("slots", "within_ms")
+    __slots__ = ("slots", "within_ms", "is_recall")
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     WITHIN_MS_FIELD_NUMBER: _ClassVar[int]
+    IS_RECALL_FIELD_NUMBER: _ClassVar[int]
     slots: _containers.RepeatedScalarFieldContainer[int]
     within_ms: int
-    def __init__(self, slots: _Optional[_Iterable[int]] = ..., within_ms: _Optional[int] = ...) -> None: ...
+    is_recall: bool
+    def __init__(self, slots: _Optional[_Iterable[int]] = ..., within_ms: _Optional[int] = ..., is_recall: bool = ...) -> None: ...
 
 class LetGo(_message.Message):
     __slots__ = ("slots",)

@@ -26,6 +26,10 @@ class Skips(Protocol):
         """Settle the records that were removed behind the cursor, and tell whether there were any."""
         ...
 
+    def judge_returned(self, reader: Reader, flow: Flow, now: float) -> bool:
+        """Apply the filter to claimed records that have come back; return False if that has to wait."""
+        ...
+
     def judge_next(self, reader: Reader, flow: Flow, now: float) -> int | None:
         """Raise ``flow.judged`` within the batch at the cursor, and return the cost.
 

@@ -35,6 +35,7 @@ from collections.abc import Iterable, Sequence
 
 from holdfast.cluster.delivery.events import RecordsDelivered
 from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.group import recalls
 from holdfast.cluster.delivery.group.admission import MemberAdmission
 from holdfast.cluster.delivery.group.answers import ProposalOutcomes
 from holdfast.cluster.delivery.group.claims import Claim
@@ -147,6 +148,7 @@ class LiveGroup:
 
     def topics_changed(self, index: int, now: float) -> None:
         """Schedule a reload if the topic change at this index, which is visible, may concern the group."""
+        recalls.after_removal(self.state)
         known = self.state.defined and self.state.broken is None and not self.proposing.blocked
         try:
             concerned = not known or self.loading.concerned()
@@ -229,9 +231,16 @@ class LiveGroup:
             raise InvalidArgumentError("let_go names too many slots", metadata={"field": "let_go.slots"})
         for alias in aliases:
             partition = self.state.partitions.at(alias)
-            if partition is not None and partition.owner == session.member:
-                partition.kept = False
-                self.progress.lease_ended(partition)
+            if partition is None or partition.owner != session.member:
+                continue
+            if partition.key not in self.state.rebalance.draining:
+                # Workers before release 1.1 also let go after a recall. They take the partition up again
+                # with its next record, which may be on its way already.
+                if partition.leased_records:
+                    continue
+                session.let_go.add(alias)
+            partition.kept = False
+            self.progress.lease_ended(partition)
         self.proposing.propose_due(now)
 
     def say_goodbye(self, session: Session, now: float) -> None:

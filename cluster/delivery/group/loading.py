@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.group import stored_leases
+from holdfast.cluster.delivery.group import recalls, stored_leases
 from holdfast.cluster.delivery.group.admission import MemberAdmission
 from holdfast.cluster.delivery.group.context import Kind
 from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
@@ -24,7 +24,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.names import replay_of
-from holdfast.cluster.state.group_view import definition_of
+from holdfast.cluster.state import group_view
 from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.replay_view import find_replay
 from holdfast.errors import (
@@ -99,7 +99,7 @@ class Loading:
 
     def load(self, now: float) -> None:
         """Reload the group from its rows, and resolve the operations of unknown outcome."""
-        state = self.state
+        state, limits = self.state, self.state.limits
         with state.context.read() as reader:
             rows = self._read_group(reader)
             found: dict[int, TopicRow] | HoldfastError = {}
@@ -130,6 +130,7 @@ class Loading:
             state.missing = missing
             state.reassign()
         self._take_flows(topics, rows, now)
+        recalls.after_new_limits(state, limits)
         if is_first:
             leases = {member: row.lease for member, row in rows.members if row.lease}
             stored_leases.restore(state, leases, self._since, now)
@@ -145,10 +146,11 @@ class Loading:
     def _take_replay(
         self, reader: Reader, rows: GroupRows, topics: dict[int, TopicRow] | HoldfastError, now: float
     ) -> dict[int, TopicRow] | HoldfastError:
-        """Load the replay that the group offers or serves, and return the topics that the group reads."""
+        """Load the pause, and the replay that the group offers or serves. Return the group's topics."""
         state, own = self.state, replay_of(self.state.name)
         replay = None if own is None else find_replay(reader, own.name)
         if replay is None:
+            self._notifications.set_paused(is_paused=rows.is_paused)
             self._notifications.offer(offer_of(reader, rows.replay, state.offer))
             return topics
         if state.replay is None:
@@ -157,8 +159,9 @@ class Loading:
         state.replay.follow(replay.row)
         # The replay's own definition may be outdated, because only the latest replay follows its group.
         row = groups.read(reader, replay.group)
-        if row is not None and (live := definition_of(row)) is not None:
+        if row is not None and (live := group_view.definition_of(row)) is not None:
             state.apply_limits(live)
+            self._notifications.set_paused(is_paused=group_view.stored(row).paused_at_us > 0)
         self._settling.counts_handled = replay.row.counted
         self._notifications.wake()
         if isinstance(topics, HoldfastError):
@@ -296,7 +299,8 @@ class Loading:
                 self._take_fenced(partition, row)
             else:
                 moved = row.floor > partition.flow.durable
-                partition.flow.reload(row.floor, row.chunks, row.retries, charged.get(key, ()))
+                with recalls.around_reload(state, partition):
+                    partition.flow.reload(row.floor, row.chunks, row.retries, charged.get(key, ()))
                 partition.flow.durable = row.floor
                 if partition.owner != row.owner:  # The row's owner has left the group, or has returned to it.
                     state.give(partition, row.owner)
@@ -323,6 +327,7 @@ class Loading:
 
     def _take_fenced(self, partition: GroupPartition, row: StoredFlow) -> None:
         """Reset a partition to its rows after a seek or a change of owner."""
+        recalls.before_seek(self.state, partition)
         partition.flow.seek(row.floor)
         partition.flow.fence = row.fence
         partition.flow.reload(row.floor, row.chunks, row.retries, ())

@@ -8,6 +8,7 @@ from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.group_definition import Definition, Ordering, Semantics, to_message
 from holdfast.common.offset_runs import Range, runs_of_ranges
+from holdfast.text.advice import group_pause_news
 from holdfast.v1 import bus_pb2
 
 _NOTES = {
@@ -77,6 +78,12 @@ def assignment(
             fence=flow.fence if owned else 0,
         )
     return assignment
+
+
+def pause_notice(group: str, *, is_paused: bool) -> bus_pb2.Notice:
+    """Build the notice that an operator has paused or resumed a group."""
+    reason = "GROUP_PAUSED" if is_paused else "GROUP_RESUMED"
+    return bus_pb2.Notice(reason=reason, text=group_pause_news(group, is_paused=is_paused))
 
 
 def _heartbeat_ms(definition: Definition) -> int:

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from holdfast.cluster.delivery.events import DeliveryPaused, DeliveryResumed
-from holdfast.cluster.delivery.group import messages
+from holdfast.cluster.delivery.group import messages, recalls
 from holdfast.cluster.delivery.group.ack_interval import ack_interval_ms
 from holdfast.cluster.delivery.group.partitions import GroupPartition
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
+from holdfast.cluster.names import live_group
 from holdfast.common.log_limit import LogLimit
 from holdfast.errors import HoldfastError
 from holdfast.storage.archive import Missing
@@ -40,6 +41,10 @@ class Notifications:
             return response
         if session.assignment_due and session.welcomed and not self._loses_some(session):
             return self._assignment(session)
+        # A recall names partitions by their aliases, so it follows the assignment.
+        is_recalled = session.holder.recalls_due and session.welcomed and not session.assignment_due
+        if is_recalled and (recall := recalls.take_message(self._state, session)):
+            return recall
         if session.hello.takes_replays and session.welcomed and session.offer is not self._state.offer:
             session.offer = self._state.offer
             return bus_pb2.SubscribeResponse(replay=session.offer)
@@ -79,6 +84,18 @@ class Notifications:
             self._state.offer = offer
             for session in self._state.members.sessions.values():
                 session.notify()
+
+    def set_paused(self, *, is_paused: bool) -> None:
+        """Stop or resume the group's deliveries, and tell the members of a change."""
+        state = self._state
+        if is_paused == state.is_paused:
+            return
+        state.limits = state.limits._replace(is_paused=is_paused)
+        notice = messages.pause_notice(live_group(state.name), is_paused=is_paused)
+        for session in state.members.sessions.values():
+            if session.welcomed:
+                session.send(notice=notice)
+        self.wake()
 
     # -- owners -------------------------------------------------------------
 

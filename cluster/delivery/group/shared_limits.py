@@ -3,10 +3,32 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Holder
-from holdfast.cluster.delivery.partition.limiter import Limiter
+from holdfast.cluster.delivery.partition.limiter import UNLIMITED, Limiter
+
+
+class Limits(NamedTuple):
+    """Holds what restricts a group's deliveries. An interval is the seconds between two records, or 0."""
+
+    is_paused: bool = False
+    interval: float = 0.0
+    tenant_interval: float = 0.0
+    tenant_concurrency: int = UNLIMITED
+
+    def is_stricter_than(self, other: Limits) -> bool:
+        """Tell whether these limits may hold back a record that the others let through."""
+        return (
+            self.is_paused > other.is_paused
+            or self.interval > other.interval
+            or self.tenant_interval > other.tenant_interval
+            or self.tenant_concurrency < other.tenant_concurrency
+        )
+
+
+NO_LIMITS = Limits()
 
 
 class SharedLimits:

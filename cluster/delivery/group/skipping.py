@@ -126,6 +126,46 @@ class Skipping:
         self._report(flow, first, verdicts, now)
         return before - budget.left
 
+    def judge_returned(self, reader: Reader, flow: Flow, now: float) -> bool:
+        """Apply the filter to the claimed records that have come back after the cursor has passed them.
+
+        Returns:
+            False if some of them are left for the budget's next turn. The flow must send nothing until then.
+        """
+        budget, ahead = self._state.context.budget(), max(flow.cursor, flow.judged)
+        back = [offset for offset in flow.unjudged if flow.leases.at(offset) is None]
+        flow.unjudged.difference_update(at for at in back if at >= ahead or flow.has_begun(at))
+        for low, end in ranges_from(sorted(flow.unjudged.intersection(back))):
+            first = low
+            while first < end:
+                if not (judged := self._judge_behind(reader, flow, first, end, budget, now)):
+                    return False
+                flow.unjudged.difference_update(range(first, first + judged))
+                first += judged
+        return True
+
+    def _judge_behind(
+        self, reader: Reader, flow: Flow, first: int, end: int, budget: Budget, now: float
+    ) -> int:
+        """Skip the excluded records of one batch behind the cursor, and return how many were judged."""
+        if budget.is_spent or not self._update_filter(reader):
+            return 0
+        assert self._filter is not None, "a group that loses its filter is rebuilt"
+        if not self._filter.resume(budget):
+            return 0
+        columns = self._state.context.cache.at(reader, *flow.key, first)
+        topic, stop = self._state.topics[flow.key[0]], min(end, columns.end, first + STEP)
+        verdicts = self._filter.judge(topic, columns, first, stop, budget)
+        budget.spend(_BATCH_COST + columns.size // _BYTES_PER_COST + len(verdicts))
+        if self._state.definition.dead_letter_filter_errors:
+            # Only a record ahead of the cursor can be rejected unsent, and skipping this one would lose it.
+            verdicts = verdicts.replace(bytes([Verdict.FILTER_ERROR]), bytes([Verdict.DELIVER]))
+        elif Verdict.FILTER_ERROR in verdicts:
+            self._failures.take(reader, flow, first, verdicts, self._filter.failures, now)
+        self.skip(flow, first, verdicts, now)
+        self._report(flow, first, verdicts, now)
+        return len(verdicts)
+
     def _pass_chunk(self, flow: Flow, chunk: ChunkRow, budget: Budget, now: float) -> None:
         """Skip unseen records of a chunk that lies outside a named replay's times, without a fetch."""
         first = flow.cursor

@@ -8,13 +8,14 @@ from holdfast.cluster.delivery.group.context import GroupContext
 from holdfast.cluster.delivery.group.partitions import GroupPartition, GroupPartitions
 from holdfast.cluster.delivery.group.recent_calls import RecentCalls
 from holdfast.cluster.delivery.group.replaying import NO_OFFER, Replaying
-from holdfast.cluster.delivery.group.shared_limits import SharedLimits
+from holdfast.cluster.delivery.group.shared_limits import NO_LIMITS, Limits, SharedLimits
 from holdfast.cluster.delivery.group.throughput import Throughput
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.log.unstored_rows import UnstoredRows
 from holdfast.cluster.delivery.membership.members import Members
 from holdfast.cluster.delivery.membership.rebalance import Rebalance
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.limiter import UNLIMITED
 from holdfast.cluster.delivery.partition.rates import Rate
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.group_definition import Definition, Ordering
@@ -42,6 +43,7 @@ class GroupState:
         broken: the error that makes the definition unusable, if any.
         gathering: a new leader holds deliveries back until the members of the previous leader have claimed
             their records.
+        limits: the pause and the limits of the live group, as this group has last loaded them.
         rebalance_due: owners or members may have to change.
         throughput: the records that members settle per second.
         outdated: the change for which ``LiveGroups`` must rebuild the group, or an empty string.
@@ -65,6 +67,7 @@ class GroupState:
         self.missing: tuple[str, ...] = ()
         self.broken: HoldfastError | None = None
         self.gathering = False
+        self.limits = NO_LIMITS
         self.shared_limits = context.shared_limits.setdefault(live_group(name), SharedLimits())
         tenants = TenantLimits(self.shared_limits.tenants, is_replay=live_group(name) != name)
         self.partitions = GroupPartitions(tenants)
@@ -85,6 +88,11 @@ class GroupState:
     def owned(self) -> bool:
         """Tell whether each partition has one owner, which alone is sent its records."""
         return self.definition.ordering == Ordering.PARTITION
+
+    @property
+    def is_paused(self) -> bool:
+        """Tell whether an operator has paused the group, or the live group of this replay."""
+        return self.limits.is_paused
 
     @property
     def compacted_topics(self) -> list[str]:
@@ -108,8 +116,12 @@ class GroupState:
 
     def apply_limits(self, live: Definition) -> None:
         """Apply the limits in the live group's definition, which also hold for its replays."""
-        self.shared_limits.whole.redefine(Rate.of(live.rate_limit, live.rate_limit_seconds))
+        whole, tenants = self.shared_limits.whole, self.shared_limits.tenants
+        whole.redefine(Rate.of(live.rate_limit, live.rate_limit_seconds))
         self.partitions.limits.redefine(live)
+        self.limits = Limits(
+            self.is_paused, whole.rate.interval, tenants.rate.interval, tenants.concurrency or UNLIMITED
+        )
 
     def warn_members(self, notice: bus_pb2.Notice) -> None:
         """Send a warning to all members, and keep it for the next call of ``Receive``."""
@@ -195,4 +207,11 @@ class GroupState:
                 if partition.owner == session.member and (
                     not keeps or partition.key not in self.rebalance.draining
                 ):
-                    partition.kept = keeps
+                    partition.kept = keeps and partition.alias not in session.let_go
+
+    def keep_again(self, session: Session, keys: Iterable[PartitionKey]) -> None:
+        """Make handovers wait again for a member that is sent records of partitions that it had let go."""
+        for partition in map(self.partitions.by_key.__getitem__, keys):
+            if partition.alias in session.let_go:
+                session.let_go.remove(partition.alias)
+                partition.kept = session.hello.lets_go

@@ -65,6 +65,7 @@ class GroupRows(msgspec.Struct):
     created_us: int = 0
     replay: str = ""
     before_workers: bus_pb2.GroupDefinition | None = None
+    is_paused: bool = False
 
 
 def read_group(reader: Reader, name: str) -> GroupRows | None:
@@ -108,6 +109,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
         about.created_at_us,
         about.replay,
         about.before_workers if about.HasField("before_workers") else None,
+        about.paused_at_us > 0,
     )
 
 

@@ -43,6 +43,8 @@ class Session:
         assignments: how many Assignments this stream has been sent.
         has_lost_run: the leases of several records of one key have timed out together.
         overrun: the records that the member has held for ``max_lease``. Their calls may still hang there.
+        let_go: the aliases of the partitions that the member has let go outside a handover, and of which it
+            has been sent no record since.
         earlier: the member's previous stream, until it is decided which of its leases carry over.
         committed: the committed offsets that the member has yet to be sent.
         reported_pauses: the paused partitions and their reasons, as last sent to the member.
@@ -83,6 +85,7 @@ class Session:
         self.unsettled = self.assignments = 0
         self.assignment_due = self.forgets_late_acks = self.has_lost_run = False
         self.overrun: set[tuple[Flow, int]] = set()
+        self.let_go: set[int] = set()
         self.earlier: Session | None = None
         self.committed: dict[PartitionKey, int] = {}
         self.reported_pauses: dict[PartitionKey, Pause] = {}

@@ -144,7 +144,7 @@ class Flow(FlowRows):
         ended = self.leases.take(holder, lease, offset, offset + 1)
         if not ended:
             self._renounce(holder, lease, offset, offset + 1)
-            if releases and 0 <= offset < self.seen:
+            if releases and (0 <= offset < self.seen or holder.was_recalled(lease)):
                 return Nacked()
             return Nacked(refused=self._refused(offset, offset + 1, lease, holder))
         it = ended[0]

@@ -70,6 +70,8 @@ class FlowRows(ABC):
         self.has_gaps = False
         #: Records below this offset have been checked for skipping, so the cursor may advance to it.
         self.judged = 0
+        #: Members have claimed these records, which may have passed another filter than the present one.
+        self.unjudged: set[int] = set()
         #: The records below ``seen`` have been checked for removal up to the rewrite at this log index.
         self.rewritten_at = 0
         #: Removed records that members still hold. They are skipped if their leases end without an ack.
@@ -280,7 +282,7 @@ class FlowRows(ABC):
         return offset in self.window or offset in self.retrying or self.leases.at(offset) is not None
 
     def skip(self, ranges: Sequence[Range]) -> None:
-        """Settle records that were not begun, without delivering them; the ranges ascend from the cursor."""
+        """Settle records that were not begun, without delivering them; the ranges ascend."""
         for first, end in ranges:
             self.window.add_range(first, end)
         self.seen = max(self.seen, ranges[-1][1])

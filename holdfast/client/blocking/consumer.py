@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Container, Coroutine, Iterator
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
@@ -70,6 +70,10 @@ class SyncConsumer(ABC, Generic[_M]):
 
     async def _release(self, record: Record, obstacle: Obstacle) -> None:
         self._membership.give_back(record, obstacle)
+
+    def _release_fetched(self, partitions: Container[tuple[str, int]]) -> None:
+        for record in self._fetched.withdraw(lambda record: (record.topic, record.partition) in partitions):
+            self._membership.release(record)
 
     async def _fetch(self) -> bool:
         """Buffer the next records for the iterating threads; return False when no more will come."""

@@ -9,7 +9,7 @@ from holdfast.client.blocking.consumer import SyncConsumer
 from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.consuming.from_threads import FromThreads
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.model.events import Lost, Revoking, SubscriptionEvent
+from holdfast.client.model.events import Lost, Recalled, Revoking, SubscriptionEvent
 from holdfast.client.model.inputs import MAX_IN_FLIGHT, check_count
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
@@ -45,11 +45,9 @@ class SyncMembership(SyncConsumer[Membership], FromThreads):
         return some
 
     def hear(self, event: SubscriptionEvent) -> None:
-        """Release buffered records of revoked partitions, and drop lost ones. Runs on the loop's thread."""
-        if isinstance(event, Revoking):
-            revoked = event.partitions
-            for record in self._fetched.withdraw(lambda record: (record.topic, record.partition) in revoked):
-                self._membership.release(record)
+        """Release revoked and recalled records, and drop lost ones. Runs on the loop's thread."""
+        if isinstance(event, Revoking | Recalled):
+            self._release_fetched(event.partitions)
         elif isinstance(event, Lost):
             lost = event.topic, event.partition, event.offset
             self._fetched.withdraw(lambda record: (record.topic, record.partition, record.offset) == lost)

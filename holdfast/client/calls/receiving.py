@@ -14,6 +14,7 @@ from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.transport.failures import from_result
 from holdfast.client.transport.feature_level import check_filter_level
 from holdfast.errors import HoldfastError, InvalidArgumentError
+from holdfast.text.advice import group_pause_news
 from holdfast.v1 import bus_pb2
 from holdfast.v1.methods import EventBus
 
@@ -31,6 +32,7 @@ class ReceiveCalls(Calls):
 
     #: Whether the last broker ignored `settle`, as brokers before 0.7 do. It is None before the first call.
     _ignores_settle: bool | None = None
+    _paused_groups: frozenset[str] = frozenset()
 
     async def receive(
         self,
@@ -90,13 +92,22 @@ class ReceiveCalls(Calls):
         answer = await self._connected.call(
             EventBus.Receive, request, waiting + seconds, try_seconds=waiting + _ANSWER_SECONDS
         )
-        if answer.HasField("notice"):
-            logger.warning("group %s: %s", group, answer.notice.text)
+        self._log_notice(group, answer)
         if request.HasField("settle"):
             self._ignores_settle = not answer.HasField("settled")
         if has_outcomes and self._ignores_settle and settled is None:
             settled = await self._connected.call(EventBus.Settle, outcomes, timeout)
-        return ReceivedList(from_received(answer), _refused(answer.settled if settled is None else settled))
+        refused = _refused(answer.settled if settled is None else settled)
+        return ReceivedList(from_received(answer), refused, is_paused=answer.notice.reason == "GROUP_PAUSED")
+
+    def _log_notice(self, group: str, answer: bus_pb2.ReceiveResponse) -> None:
+        """Log a response's notice. Every response tells of a pause, so log only its start and its end."""
+        is_paused = answer.notice.reason == "GROUP_PAUSED"
+        if is_paused != (group in self._paused_groups):
+            self._paused_groups ^= {group}
+            logger.warning("group %s: %s", group, group_pause_news(group, is_paused=is_paused))
+        if answer.HasField("notice") and not is_paused:
+            logger.warning("group %s: %s", group, answer.notice.text)
 
     async def settle(
         self,

@@ -20,6 +20,8 @@ class GroupView:
     by_transaction: bool = False
     is_ordered_by_key: bool = False
     selects_copies: bool = False
+    #: An operator has paused the group.
+    is_paused: bool = False
     #: When the group was created. It is 0 until a broker has said so.
     created_us: int = 0
     #: The group of the last welcome is another one than that of the welcome before.

@@ -31,6 +31,7 @@ from holdfast.client.transport.failures import from_result
 from holdfast.common.pattern_letters import LETTER_MARK, RepeatWarnings
 from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.records import decode_batch
+from holdfast.text.advice import group_pause_news
 from holdfast.text.advice_log import advice_logger
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain
@@ -457,8 +458,8 @@ class MemberCore:
             it = response.paused
             reason = _REASONS.get(it.reason, "")
             self.decisions.append(events.Paused(it.topic, it.partition, it.paused, reason, it.offset))
-        elif kind == "notice" and response.notice.reason in _LOGGED_NOTICES:
-            logger.warning("group %s: %s", self.hello.group, response.notice.text)
+        elif kind == "notice":
+            self._notice(response.notice)
         elif kind == "replay":
             offer = response.replay
             self.decisions.append(events.ReplayOffered(offer.name, offer.id, offer.rate))
@@ -491,6 +492,19 @@ class MemberCore:
                 start.time_us = self._joined_us
         self.decisions += events.Assigned(0, {}), Signal.PROGRESS
 
+    def _notice(self, notice: bus_pb2.Notice) -> None:
+        if notice.reason in ("GROUP_PAUSED", "GROUP_RESUMED"):
+            self._note_pause(is_paused=notice.reason == "GROUP_PAUSED")
+        elif notice.reason in _LOGGED_NOTICES:
+            logger.warning("group %s: %s", self.hello.group, notice.text)
+
+    def _note_pause(self, *, is_paused: bool) -> None:
+        """Log the start and the end of a pause once. A replay's member leaves that to the live member."""
+        if is_paused != self.view.is_paused and not self.hello.replay.name:
+            group = self.hello.group
+            logger.warning("group %s: %s", group, group_pause_news(group, is_paused=is_paused))
+        self.view.is_paused = is_paused
+
     def _welcome(self, welcome: bus_pb2.Welcome) -> None:
         view, records, definition = self.view, self.records, welcome.definition
         if definition != view.definition:
@@ -514,6 +528,7 @@ class MemberCore:
             records.settled_before, records.open = once, 0
             self.clear_queue()
         self.asks_for, self._kept, self._dropped = None, list(welcome.kept), 0
+        self._note_pause(is_paused=welcome.is_paused)
         if not self.hello.plain:
             self.decisions.append(events.Welcomed(welcome.member_id, welcome.note))
 
@@ -570,7 +585,10 @@ class MemberCore:
         self._set_ack_interval(0.0)
         self.records.release_waiting(aliases := set(revoking.slots))
         partition_ids = tuple(each.id for alias, each in self._records.aliases.items() if alias in aliases)
-        self.decisions += Signal.FLUSH_SOON, events.Revoking(partition_ids, revoking.within_ms / 1000)
+        if revoking.is_recall:
+            self.decisions += Signal.FLUSH_SOON, events.Recalled(partition_ids)
+        else:
+            self.decisions += Signal.FLUSH_SOON, events.Revoking(partition_ids, revoking.within_ms / 1000)
 
     def _take(self, delivery: bus_pb2.Delivery) -> None:
         self._set_ack_interval(delivery.ack_interval_ms / 1000)

@@ -64,6 +64,17 @@ class Revoking:
 
 
 @dataclass(frozen=True, slots=True)
+class Recalled:
+    """Reports that the broker wants back the records of these partitions on which no work has begun.
+
+    The member has released those that it had buffered. If you queue records yourself, release them too.
+    The partitions stay with this member.
+    """
+
+    partitions: tuple[tuple[str, int], ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Paused:
     """Reports that delivery of a partition has paused at ``offset`` for ``reason``, or has resumed."""
 
@@ -111,6 +122,7 @@ SubscriptionEvent: TypeAlias = (
     | Disconnected
     | Welcomed
     | Revoking
+    | Recalled
     | Paused
     | Lost
     | TopicMissing

@@ -207,7 +207,7 @@ class GroupInfo:
             them. Gaps of the archive count too.
         last_missed_topic, last_missed_at: the topic and the time of the last such removal.
         redeliveries: how many records the group has had to deliver again, by
-            cause: failure, death, silence, max_lease, reconnection, leader_change, handover or seek.
+            cause: failure, death, silence, max_lease, reconnection, leader_change, handover, seek or recall.
         last_redelivery_at: for each of these causes, when it last occurred.
         revision: grows with every change of the definition; see ``put_group``.
         dropped_topics: the topics and patterns that a running handler names but the definition lacks.

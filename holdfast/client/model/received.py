@@ -38,13 +38,19 @@ class ReceivedList(list[Received]):
 
     Attributes:
         refused: the error of each token in the call's ``acks`` and ``nacks`` that was refused.
+        is_paused: the group is paused, so an empty list does not mean that its work is done.
     """
 
     def __init__(
-        self, records: Iterable[Received] = (), refused: dict[str, HoldfastError] | None = None
+        self,
+        records: Iterable[Received] = (),
+        refused: dict[str, HoldfastError] | None = None,
+        *,
+        is_paused: bool = False,
     ) -> None:
         super().__init__(records)
         self.refused = refused or {}
+        self.is_paused = is_paused
 
 
 @dataclass(frozen=True, slots=True)

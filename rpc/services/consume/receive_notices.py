@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from holdfast.cluster.delivery.group.messages import pause_notice
 from holdfast.cluster.delivery.membership.join_queue import conflict_of_call
 from holdfast.cluster.group_definition import Definition, Semantics, conflict
+from holdfast.cluster.names import live_group
 from holdfast.common.pattern_letters import RepeatWarnings
 from holdfast.errors import FailedPreconditionError
 from holdfast.rpc.runtime.group_host import GroupHost
@@ -24,7 +26,10 @@ class Notices:
     def add_to(self, response: bus_pb2.ReceiveResponse) -> bus_pb2.ReceiveResponse:
         """Add the group's latest warning to a response, unless another call has taken it."""
         group = self._host.live.groups.get(self._name)
-        if group is not None and group.state.notice is not None:
+        if group is not None and group.state.is_paused:
+            # Every call gets this notice, or a caller could take an empty response for the end of its work.
+            response.notice.CopyFrom(pause_notice(live_group(self._name), is_paused=True))
+        elif group is not None and group.state.notice is not None:
             response.notice.CopyFrom(group.state.notice)
             group.state.notice = None
         elif group is not None and group.state.definition.patterns:

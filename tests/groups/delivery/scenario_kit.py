@@ -98,7 +98,10 @@ class Member(Client):
             self.write(f"assigned {listed(assigned) or 'nothing'}")
         if message.HasField("revoking"):
             asked = listed(names[slot] for slot in message.revoking.slots)
-            self.write(f"asked to give up {asked} within {message.revoking.within_ms // 1_000} s")
+            if message.revoking.is_recall:
+                self.write(f"asked for the waiting records of {asked}")
+            else:
+                self.write(f"asked to give up {asked} within {message.revoking.within_ms // 1_000} s")
         for part in message.committed.offsets:
             self.write(f"committed {part.topic}/{part.partition} below {part.offset}")
         for refusal in message.settled.refusals:

@@ -1,0 +1,201 @@
+"""A member begins no prefetched record that the leader would no longer send."""
+
+import asyncio
+
+import pytest
+
+from holdfast import Recalled, Revoking
+from holdfast.cluster.delivery.group import recalls
+from holdfast.cluster.delivery.partition.flow import MOST_RELEASES
+from holdfast.errors import UnavailableError
+from tests.groups.recall_kit import ALL, GOOD, play
+
+ORDERINGS = ("partition", "key", "none")
+MEMBERS = [*(("handler", each) for each in ORDERINGS), ("join", "partition"), ("join", "none")]
+#: Each action comes with the records that may still begin, and the lag that remains.
+ACTIONS = {
+    "erase": (lambda it: it.bus.erase("t", "bad"), GOOD, 0),
+    "skip": (lambda it: it.bus.skip_records("g", "t", 0, ALL[1::2]), GOOD, 0),
+    "discard": (lambda it: it.bus.discard_record("g", "t[0]@1"), [0, *ALL[2:]], 0),
+    "filter": (lambda it: it.change(where='key != "bad"'), GOOD, 0),
+    "seek": (lambda it: it.bus.seek_group("g", to="latest"), [0], 0),
+    "pause": (lambda it: it.bus.pause_group("g"), [0], 20),
+}
+
+
+@pytest.mark.parametrize("action", ACTIONS)
+@pytest.mark.parametrize(("way", "ordering"), MEMBERS)
+def test_prefetched_records_do_not_run_after_an_operators_action(way, ordering, action):
+    act, wanted, lag = ACTIONS[action]
+
+    async def story(scene):
+        await scene.start(way, ordering)
+        await act(scene)
+        begun = await scene.finish()
+        assert (begun if ordering == "partition" else sorted(begun)) == wanted
+        if ordering == "key":
+            assert [n for n in begun if n % 2] == [n for n in wanted if n % 2]
+        assert await scene.lag() == lag
+
+    play(story)
+
+
+@pytest.mark.parametrize("action", ["erase", "filter", "pause"])
+def test_a_group_with_tenants_recalls(action):
+    async def story(scene):
+        await scene.start(ordering="key", group={"fair_by": "key"})
+        await ACTIONS[action][0](scene)
+        assert sorted(await scene.finish()) == ACTIONS[action][1]
+
+    play(story)
+
+
+@pytest.mark.parametrize("ordering", ORDERINGS)
+def test_a_lower_rate_holds_for_prefetched_records(ordering):
+    async def story(scene):
+        await scene.start(ordering=ordering)
+        await scene.change(rate_limit="1/h")
+        assert len(await scene.finish()) == 2
+
+    play(story)
+
+
+def test_a_lower_rate_of_tenants_holds_for_prefetched_records():
+    async def story(scene):
+        await scene.start(ordering="none", group={"fair_by": "key"})
+        await scene.change(tenant_rate="1/h")
+        assert sum(n % 2 for n in await scene.finish()) == 1
+
+    play(story)
+
+
+def test_a_seek_back_without_ordering_runs_each_waiting_record_once_and_refuses_no_release(caplog):
+    async def story(scene):
+        await scene.start(ordering="none")
+        await scene.change(max_unacked=5)
+        await scene.bus.seek_group("g", to="earliest")
+        assert sorted(await scene.finish()) == [0, *ALL]
+        assert "not delivered" not in caplog.text
+
+    play(story)
+
+
+@pytest.mark.parametrize("action", ["erase", "pause", "rate"])
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_a_member_that_has_missed_a_recall_is_asked_when_it_returns(action, has_new_leader, monkeypatch):
+    missed = []
+
+    def lose(state, session):
+        session.holder.recalls_due.clear()
+        missed.append(session)
+
+    async def story(scene):
+        await scene.start()
+        with monkeypatch.context() as patch:
+            patch.setattr(recalls, "take_message", lose)
+            await (scene.change(rate_limit="1/h") if action == "rate" else ACTIONS[action][0](scene))
+            await asyncio.sleep(0.2)
+        if has_new_leader:
+            scene.kill_leader()
+            await asyncio.sleep(3)
+        else:
+            missed[0].end(UnavailableError("the connection broke"))
+        assert await scene.finish() == ([0, 1] if action == "rate" else ACTIONS[action][1])
+
+    play(story, nodes=3 if has_new_leader else 1)
+
+
+def test_changes_that_concern_no_held_record_recall_nothing():
+    async def story(scene):
+        await scene.start()
+        await scene.bus.publish("dead", b"", "other")
+        await scene.bus.erase("dead", "other")
+        await scene.change(ack_timeout=60)
+        scene.kill_leader()
+        await asyncio.sleep(3)
+        assert await scene.finish() == ALL
+        assert not (await scene.bus.group("g")).redeliveries
+
+    play(story, nodes=3)
+
+
+def test_many_recalls_charge_nothing_run_no_hook_and_have_their_own_count():
+    hooks, times = [], MOST_RELEASES + 2
+
+    async def hook(partitions):
+        hooks.append(partitions)
+
+    async def story(scene):
+        await scene.start(on_assigned=hook, on_revoked=hook)
+        for _ in range(times):
+            await scene.bus.pause_group("g")
+            await scene.bus.resume_group("g")
+            await asyncio.sleep(0.1)
+        assert await scene.finish() == ALL
+        assert len(hooks) == 1
+        assert (await scene.bus.group("g")).redeliveries == {"recall": 20 * times}
+
+    play(story)
+
+
+def test_a_loop_is_told_of_a_recall_and_of_no_handover():
+    async def story(scene):
+        events = []
+        await scene.start("join", on_event=events.append)
+        await scene.bus.pause_group("g")
+        await scene.finish()
+        assert [each for each in events if isinstance(each, Recalled | Revoking)] == [Recalled((("t", 0),))]
+
+    play(story)
+
+
+@pytest.mark.parametrize("way", ["handler", "join", "subscribe"])
+def test_a_member_logs_a_pause_and_its_end_once_despite_a_new_leader(way, caplog):
+    async def story(scene):
+        await scene.start(way)
+        await scene.bus.pause_group("g")
+        assert await scene.finish() == [0]
+        scene.kill_leader()
+        await asyncio.sleep(3)
+        assert scene.begun == [0]
+        await scene.bus.resume_group("g")
+        assert await scene.finish() == ALL
+        assert caplog.text.count("group g: the group is paused") == 1
+        assert caplog.text.count("group g: the group has been resumed") == 1
+
+    play(story, nodes=3)
+
+
+def test_a_named_replay_pauses_with_its_group():
+    async def story(scene):
+        await scene.start(ordering="none", on_replay="run")
+        await scene.finish()
+        scene.begun.clear()
+        scene.gate.clear()
+        await scene.bus.start_replay("again", group="g", start="earliest")
+        await asyncio.sleep(2)
+        await scene.bus.pause_group("g")
+        assert await scene.finish() == [0]
+        await scene.bus.resume_group("g")
+        assert sorted(await scene.finish()) == ALL
+
+    play(story)
+
+
+def test_every_receive_says_that_the_group_is_paused_and_acks_count(caplog):
+    async def story(scene):
+        bus = scene.bus
+        await scene.start(None, "none")
+        (held,) = await bus.receive("g")
+        await bus.pause_group("g")
+        for acks in ([held.token], []):
+            got = await bus.receive("g", acks=acks)
+            assert (got, got.is_paused, got.refused) == ([], True, {})
+        waiting = asyncio.create_task(bus.receive("g", wait=20))
+        await asyncio.sleep(1)
+        await bus.resume_group("g")
+        got = await asyncio.wait_for(waiting, 1)
+        assert ([each.record.offset for each in got], got.is_paused) == ([1], False)
+        assert caplog.text.count("the group is paused") == caplog.text.count("has been resumed") == 1
+
+    play(story)
