@@ -137,3 +137,5 @@ DAMAGE_REPORTS = Feature(9, "reports of damage need")
 PIECES = Feature(10, "storing a large log entry in pieces needs")
 #: An older leader would ignore a pause, and deliver the records.
 GROUP_PAUSES = Feature(10, "pausing a group needs")
+#: An older follower would not ask the leader to dismiss such a caller, and so fail to delete its group.
+LATE_CALLERS = Feature(10, "waiting for the late acks of a caller needs")
