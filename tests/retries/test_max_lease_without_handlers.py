@@ -69,6 +69,33 @@ def test_each_slow_call_of_a_loop_is_charged_in_its_own_partition(dead_after, or
     assert dead_after(joins, 45, slow, ordering=ordering, partitions=3, attempts=attempts) == list(slow)
 
 
+@pytest.mark.parametrize("ordering", ORDERINGS)
+def test_each_forgotten_ack_is_charged(dead_after, ordering):
+    async def forgets(bus, handle):
+        async for record in bus.join("g"):
+            if record.value not in (b"10", b"11"):
+                record.ack()
+
+    assert dead_after(forgets, 12, {}, ordering=ordering, attempts=2) == [10, 11]
+
+
+@pytest.mark.parametrize("ordering", ["key", "none"])
+def test_another_member_takes_the_records_behind_a_hanging_call(dead_after, ordering):
+    async def two_loops(bus, handle):
+        async def noting(record):
+            await handle(record)
+            done.add(int(record.value))
+
+        async with asyncio.TaskGroup() as loops:
+            loops.create_task(joins(bus, noting))
+            await asyncio.sleep(2.5 * LONGEST)
+            loops.create_task(joins(bus, noting))
+
+    done = set()
+    assert dead_after(two_loops, 16, {1: 1_000}, ordering=ordering) == [1]
+    assert done == set(range(12)) - {1}
+
+
 @pytest.mark.parametrize("seconds", [0.45, 0.8])
 @pytest.mark.parametrize("ordering", ORDERINGS)
 def test_the_rest_of_a_slow_response_loses_no_attempt(dead_after, ordering, seconds):

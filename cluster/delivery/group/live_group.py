@@ -202,7 +202,7 @@ class LiveGroup:
             raise LimitExceededError(f"{has} + {records} credits; a member may hold {most}")
         session.holder.credits += records
         if taken:
-            session.holder.load.taken()
+            session.holder.note_taken()
         session.notify()
 
     def grant(self, session: Session, records: int, now: float) -> None:

@@ -37,13 +37,17 @@ class Credits:
         self.granted, self.paused_there, self.bytes_came, self.taken = 0, False, 0, False
         self.closing = False
 
-    def note_waiting(self) -> bool:
+    def note_waiting(self, *, may_overrun: bool = False) -> bool:
         """Note that the application waits for records, and tell whether the broker must learn of it.
 
         Brokers count a record's bytes until it is settled. An application that gathers many records before it
         settles any would wait forever, unless the brokers learn that it has taken them.
+
+        Args:
+            may_overrun: the application has records without an outcome, under ``max_lease``. The brokers
+                would take a forgotten ack for a hanging call, and never charge the records behind it.
         """
-        if self.max_bytes and 2 * self.bytes_came >= self.max_bytes:
+        if self.max_bytes and 2 * self.bytes_came >= (1 if may_overrun else self.max_bytes):
             self.bytes_came, self.taken = 0, True
         return self.taken
 

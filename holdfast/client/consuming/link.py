@@ -176,7 +176,8 @@ class Link(ABC):
         is_due = (
             self.flush_planned and not core.records.open and core.collects_until(self.loop.time()) is None
         )
-        if core.credits.note_waiting() or is_due or not core.leases.is_valid():
+        may_overrun = core.view.max_lease_ms > 0 and core.records.open > 0
+        if core.credits.note_waiting(may_overrun=may_overrun) or is_due or not core.leases.is_valid():
             self.flush_now()
         self._arrived.clear()
         await self._arrived.wait()
