@@ -18,7 +18,7 @@ _KEY = "customer-230"
 #: The name, the address, the height and the theme of each screenshot.
 SHOTS = (
     ("overview", "/", 778, "light"),
-    ("group", "/groups/billing", 820, "dark"),
+    ("group", "/groups/billing", 900, "dark"),
     ("routing", "/routing", 486, "light"),
     ("timeline", f"/timeline?key={_KEY}", 536, "light"),
 )

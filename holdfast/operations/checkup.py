@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import islice
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from holdfast import (
     Activity,
     Client,
     ClusterHealth,
     GroupDiagnosis,
+    GroupSummary,
     ReplayInfo,
     RouteInfo,
     StuckRecord,
@@ -42,6 +43,10 @@ _DIAGNOSES_SECONDS = 2
 _EXAMINED = 100
 #: A record counts as stuck only after this time, unless it has failed three times or is parked.
 _STUCK_AFTER = timedelta(seconds=30)
+#: A group whose records wait for less than this time keeps up, and is not worth a diagnosis.
+_HELD_BACK_AFTER = timedelta(seconds=1)
+#: The leader lists at most this many stuck records of a group.
+_MAX_LISTED = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +83,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     )
     if isinstance(health, HoldfastError):
         raise health
-    stuck: dict[str, StuckRecord] = {}
+    stuck: dict[str, list[StuckRecord]] = {}
     routes: list[RouteInfo] = []
     replays: list[ReplayInfo] = []
     tokens: list[TokenInfo] = []
@@ -92,7 +97,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         # Brokers before release 0.8 do not count stuck records, so all their groups are examined.
         suspected = [name for name, it in diagnoses.items() if it.stuck or it.overdue_seconds is None]
         stuck, routes, replays, tokens, archive = await asyncio.gather(
-            checks.stuck(suspected[: 2 * limit], now),
+            checks.stuck({name: diagnoses[name].stuck for name in suspected[: 2 * limit]}, now),
             checks.listed(bus.routes(timeout=timeout)),
             checks.listed(checks.replays(health.info.level)),
             checks.listed(checks.tokens()),
@@ -134,14 +139,26 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     return Checkup(found, health, activity, behind, space, expiry, on_time, at_risk)
 
 
-async def groups_on_time(bus: Client, summary: Summary) -> frozenset[str]:
-    """Return the groups of a summary that only seem to be behind."""
+class Waits(NamedTuple):
+    """Names the groups that only seem to be behind, and those that their rate limit holds back."""
+
+    on_time: frozenset[str] = frozenset()
+    rate_limited: frozenset[str] = frozenset()
+
+
+async def explain_waits(bus: Client, groups: Sequence[GroupSummary]) -> Waits:
+    """Find the harmless reasons for which the records of these groups wait."""
+    waiting = [it.name for it in groups if _has_waited(it, _HELD_BACK_AFTER)]
     try:
         # The diagnoses need a leader but the summary does not, so a timeout keeps the list available.
         async with asyncio.timeout(_DIAGNOSES_SECONDS):
-            return _on_time(await _Checks(bus, None).diagnoses(_troubled(summary)))
+            found = await _Checks(bus, None).diagnoses(waiting)
     except TimeoutError:
-        return frozenset()
+        return Waits()
+    return Waits(
+        _on_time(found) & {it.name for it in groups if _has_waited(it, _STUCK_AFTER)},
+        frozenset(name for name, it in found.items() if it.bottleneck == "rate limit" and not it.suspects),
+    )
 
 
 class _Checks:
@@ -178,10 +195,15 @@ class _Checks:
         answers = await asyncio.gather(*(self.listed(ask(group)) for group in groups))
         return dict(pair for answer in answers for pair in answer)
 
-    async def stuck(self, groups: list[str], now: datetime) -> dict[str, StuckRecord]:
-        """Return the record that has been stuck longest, for each group in which it needs a person."""
-        found = await self.of_each(groups, partial(self._bus.stuck_records, limit=1, timeout=self._timeout))
-        return {group: it for group, records in found.items() for it in records if _needs_person(it, now)}
+    async def stuck(self, counts: dict[str, int], now: datetime) -> dict[str, list[StuckRecord]]:
+        """Return each group's stuck records, the oldest first. ``counts`` says how many to expect."""
+
+        async def of_group(group: str) -> list[StuckRecord]:
+            limit = min(counts[group] or 1, _MAX_LISTED)
+            records = await self._bus.stuck_records(group, limit=limit, timeout=self._timeout)
+            return [it for it in records if _needs_person(it, now)]
+
+        return {group: found for group, found in (await self.of_each([*counts], of_group)).items() if found}
 
     async def diagnoses(self, groups: list[str]) -> dict[str, GroupDiagnosis]:
         """Return the diagnosis of each group that the caller may examine."""
@@ -229,8 +251,12 @@ def _outage(found: GroupDiagnosis) -> Finding | None:
 def _troubled(*summaries: Summary | HoldfastError) -> list[str]:
     """Return the groups that may have a stuck record."""
     groups = (it for summary in summaries if isinstance(summary, Summary) for it in summary.groups)
-    late = _STUCK_AFTER.total_seconds()
-    return list({it.name: None for it in groups if it.retrying or (it.members and it.lag_seconds >= late)})
+    return list({it.name: None for it in groups if _has_waited(it, _STUCK_AFTER)})
+
+
+def _has_waited(group: GroupSummary, time: timedelta) -> bool:
+    """Tell whether a group has failed records, or has members and a record of this age."""
+    return bool(group.retrying or (group.members and group.lag_seconds >= time.total_seconds()))
 
 
 def _on_time(diagnoses: dict[str, GroupDiagnosis]) -> frozenset[str]:

@@ -248,7 +248,7 @@ def of_retention(summary: Summary) -> Iterator[Finding]:
 def of_groups(
     behind: Summary,
     failing: Summary,
-    stuck: dict[str, StuckRecord],
+    stuck: dict[str, list[StuckRecord]],
     on_time: frozenset[str],
     now: datetime,
     limit: int,
@@ -257,7 +257,7 @@ def of_groups(
     """Yield the findings about missed records, stuck keys, failing filters, late groups and dead letters.
 
     Args:
-        stuck: the record that has been stuck longest, for the groups that were examined.
+        stuck: the records that have been stuck longest, for the groups that were examined.
         on_time: the groups whose old records need nobody.
         stuck_counts: the number of stuck records in each group, where it is known.
     """
@@ -271,13 +271,14 @@ def of_groups(
         yield Finding(
             "group_missed", "warn", title, advice, ("groups", name), command("group describe", name)
         )
-    for name, record in stuck.items():
+    for name, records in stuck.items():
+        record = records[0]
         what = "A record" if record.key is None else f"Key {preview(record.key, 60)}"
         title = (
             f"{what} has been stuck in {name} for {duration(max(1, (now - record.since).total_seconds()))}"
         )
         if stuck_counts.get(name, 0) > 1:
-            title += f" (one of {stuck_counts[name]:,} stuck records)"
+            title += f" ({_among_stuck(records, stuck_counts[name])})"
         look = command("group retries" if record.retry else "group describe", name)
         if record.retry is None:
             advice = (
@@ -325,6 +326,15 @@ def of_groups(
                 ("dead-letters", topic.name),
                 command("dead-letter list", topic.name),
             )
+
+
+def _among_stuck(listed: Sequence[StuckRecord], count: int) -> str:
+    """Say how many keys are stuck, from the first of a group's ``count`` stuck records."""
+    keys = len({it.key for it in listed if it.key is not None})
+    if keys == count:
+        return f"one of {count:,} stuck keys"
+    with_keys = f", with {'at least ' * (len(listed) < count)}{counted(keys, 'key')}" if keys else ""
+    return f"one of {count:,} stuck records{with_keys}"
 
 
 def of_routes(routes: Sequence[RouteInfo], now: datetime, limit: int) -> Iterator[Finding]:

@@ -284,12 +284,21 @@ def test_retries_offer_a_dead_letter_only_to_a_group_that_has_such_a_topic(run, 
     assert ("put dead-letter" in run("group retries billing").err) == bool(dead_letter)
 
 
-def test_doctor_counts_the_other_stuck_records_of_a_group(run):
-    @run.bus.subscriber("orders", group="billing", ordering="key")
+@pytest.mark.parametrize(
+    ("keys", "count"),
+    [
+        ("abc", "3 stuck keys"),
+        ("aab", "3 stuck records, with 2 keys"),
+        ([None, None], "2 stuck records"),
+        ([str(n) for n in range(101)], "101 stuck records, with at least 100 keys"),
+    ],
+)
+def test_doctor_counts_the_stuck_keys_of_a_group(run, keys, count):
+    @run.bus.subscriber("orders", group="billing", ordering="none")
     async def fail(_: bytes):
-        raise ValueError
+        raise holdfast.ParkRecord
 
-    for key in "abc":
+    for key in keys:
         run.bus.publish("orders", b"1", key=key)
     run.test.advance(120)
-    assert "(one of 3 stuck records)" in run("doctor", status=3).out
+    assert f"(one of {count})" in run("doctor", status=3).out

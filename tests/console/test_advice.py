@@ -6,21 +6,10 @@ import re
 from collections import Counter
 from pathlib import Path
 
-import httpx
 import pytest
 
 from holdfast import Nack
-from holdfast.web.app import create_app
-from holdfast.web.settings import Settings
-
-
-def shown_page(advice, address, **query):
-    async def get():
-        app = create_app(Settings(endpoints=[]), lambda token: advice.bus._client)
-        async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://localhost") as http:
-            return (await http.get(address, params=query)).raise_for_status().text
-
-    return advice.test._on_loop(get)
+from tests.support.console import shown_page
 
 
 def shown_command(advice, address, **query):

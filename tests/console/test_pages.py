@@ -28,6 +28,7 @@ from holdfast.web.app import create_app
 from holdfast.web.pages import searching
 from holdfast.web.pages.forms import Fields
 from holdfast.web.settings import Settings
+from tests.support.console import words
 
 MARKUP = '<img src=x onerror="alert(1)">'
 DEFINITION = GroupDefinition(
@@ -60,10 +61,6 @@ async def get(world, address, status=200, **query):
     response = await world.http.get(address, params=query or None)
     assert response.status_code == status, words(response.text)
     return response.text
-
-
-def words(page):
-    return " ".join(html.unescape(re.sub("<[^>]*>", " ", page)).split())
 
 
 def hidden_fields(page):
@@ -446,7 +443,7 @@ async def test_the_records_behind_a_stuck_key_are_not_counted_as_0_without_a_wor
     group = words(await get(shop, "/groups/billing"))
     assert "No worker is running" in group
     assert "Retry now" in group
-    assert "Waiting behind it 0" not in group
+    assert "Holds up" not in group
 
 
 async def test_timers_are_searched_paged_paused_and_run(shop):
@@ -675,7 +672,7 @@ async def test_the_archive_page_shows_what_waits_and_what_fails(shop):
 async def test_an_action_on_an_error_covers_the_counted_records_and_no_others(shop, action, letters):
     errors = [f"HTTP 400 for order {n}" for n in range(40)] + ["HTTP 503 for order 7"]
     await handle(shop, [lambda record, error=error: record.nack(error=error) for error in errors])
-    assert "40 HTTP 400 for order # Retry all" in words(await get(shop, "/groups/billing"))
+    assert "40 records with an error like this Retry all" in words(await get(shop, "/groups/billing"))
     address = f"/groups/billing/errors/{action}"
     question = await get(shop, address, error="HTTP 400 for order #")
     assert "40 records?" in question
@@ -698,7 +695,7 @@ async def test_the_lists_of_stuck_records_and_dead_letters_label_key_and_tenant(
         records = aiter(member)
         await (await anext(records)).park(error="no")
         await (await anext(records)).reject("never")
-    assert "Key 5 Tenant acme" in words(await get(world, "/groups/billing"))
+    assert "orders[0]@0 acme 5 x parked" in words(await get(world, "/groups/billing"))
     assert f"Key 7 Tenant {MARKUP}" in words(await get(world, "/dead-letters/dead"))
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import html
 import json
+import re
 from contextlib import asynccontextmanager, nullcontext
 
 import httpx
@@ -54,3 +56,16 @@ async def next_event(lines):
     if "data" in fields:
         fields["data"] = json.loads(fields["data"])
     return fields
+
+
+def shown_page(advice, address, **query):
+    async def get():
+        app = create_app(Settings(endpoints=[]), lambda token: advice.bus._client)
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://localhost") as http:
+            return (await http.get(address, params=query)).raise_for_status().text
+
+    return advice.test._on_loop(get)
+
+
+def words(page):
+    return " ".join(html.unescape(re.sub("<[^>]*>", " ", page)).split())

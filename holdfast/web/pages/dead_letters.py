@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -12,7 +11,7 @@ from datetime import UTC, datetime
 from fastapi import APIRouter, Request, Response
 from fastapi.responses import PlainTextResponse
 
-from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult, RetryingRecord
+from holdfast import Client, DeadLetter, DeadLetterFilter, RedriveResult
 from holdfast.errors import FailedPreconditionError
 from holdfast.operations.records import Labeller, UnknownRecordError
 from holdfast.text.arguments import parsing
@@ -22,7 +21,9 @@ from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 from holdfast.web.pages import values
 from holdfast.web.pages.actions import finish
+from holdfast.web.pages.error_patterns import last_error, pattern_of
 from holdfast.web.pages.forms import Fields, Form, invalid
+from holdfast.web.pages.previews import read_previews
 from holdfast.web.pages.rendering import page
 from holdfast.web.pages.rights import may
 from holdfast.web.pages.searching import progress
@@ -39,8 +40,6 @@ _MAX_CAUSES = 20
 #: The rate that the form proposes, in records per second.
 _FIRST_RATE = 100
 _PROGRESS_SECONDS = 0.25
-#: Quoted texts and words with digits are ignored when errors are grouped, except for status codes.
-_DETAILS = re.compile(r"""((?:HTTP|status|answered|Errno) \d+)|'[^']*'|"[^"]*"|[\w-]*\d[\w-]*""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +61,7 @@ def causes_of(letters: Iterable[DeadLetter]) -> list[Cause]:
     """Group dead letters by their last error, the most frequent first."""
     alike: dict[tuple[str, str], list[tuple[str, datetime]]] = {}
     for letter in letters:
-        error = _last_error(letter)
+        error = last_error(letter)
         alike.setdefault((letter.group, pattern_of(letter)), []).append((error, letter.dead_at))
     causes = [
         Cause(
@@ -75,15 +74,6 @@ def causes_of(letters: Iterable[DeadLetter]) -> list[Cause]:
         for (group, _), each in alike.items()
     ]
     return sorted(causes, key=lambda cause: -cause.count)
-
-
-def pattern_of(record: RetryingRecord | DeadLetter) -> str:
-    """Return a record's last error, with a ``#`` for each detail."""
-    return _DETAILS.sub(lambda found: found[1] or "#", _last_error(record))
-
-
-def _last_error(record: RetryingRecord | DeadLetter) -> str:
-    return record.errors[-1][1].partition("\n")[0].strip() if record.errors else ""
 
 
 def _shared_beginning(texts: list[str]) -> str:
@@ -171,7 +161,10 @@ async def redrive_command(topic: str, form: Form) -> Response:
 async def confirm_discard(request: Request, bus: Bus, topic: str, form: Form) -> Response:
     """Show what a discard would do, and ask."""
     result = await bus.discard_dead_letters(topic, _filter_of(_until_now(form)), dry_run=True)
-    return page(request, "discard.html", topic=topic, filter=_filter_fields(form), result=result)
+    previews = await read_previews(bus, [(topic, it.partition, it.offset) for it in result.sample])
+    return page(
+        request, "discard.html", previews=previews, topic=topic, filter=_filter_fields(form), result=result
+    )
 
 
 @router.post("/{topic}/redrive")

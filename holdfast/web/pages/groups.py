@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from typing import Literal
+from typing import Any, Literal
 
 from fastapi import APIRouter, Request, Response
 
+from holdfast import Client
 from holdfast.errors import AlreadySettledError, HoldfastError
-from holdfast.operations.checkup import groups_on_time
+from holdfast.operations.checkup import explain_waits
 from holdfast.operations.findings import groups_at_risk
-from holdfast.operations.records import Labeller
+from holdfast.operations.records import read_one
 from holdfast.settings.wording import options_in_words, retry_policy_in_words
 from holdfast.text.time_text import epoch_us
+from holdfast.web.pages import values
 from holdfast.web.pages.actions import finish
-from holdfast.web.pages.dead_letters import pattern_of
+from holdfast.web.pages.error_patterns import pattern_of
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.plots import group_plots
+from holdfast.web.pages.previews import read_previews
 from holdfast.web.pages.rendering import attempt, page
 from holdfast.web.pages.rights import may
+from holdfast.web.pages.stuck_tables import place_of, tables_of
 from holdfast.web.pages.topics import PAGE_SIZE
 from holdfast.web.visitors import Bus
 
@@ -28,6 +31,7 @@ router = APIRouter(prefix="/groups")
 _MAX_STUCK = 20
 #: The page's summary by error covers at most this many records. An action still counts and covers them all.
 _MAX_GATHERED = 2_000
+_READ_SECONDS = 5
 
 Action = Literal["retry", "dead-letter", "discard"]
 
@@ -37,13 +41,14 @@ async def groups(request: Request, bus: Bus, form: Form) -> Response:
     """List the groups, the one furthest behind first."""
     q, topic, skip = form.text("q"), form.text("topic"), form.whole("skip") or 0
     summary = await bus.summary(q, topic=topic, skip=skip, limit=PAGE_SIZE)
-    on_time = await groups_on_time(bus, summary)
+    on_time, rate_limited = await explain_waits(bus, summary.groups)
     at_risk = groups_at_risk(await bus.summary(failures_only=True, limit=1))
     return page(
         request,
         "groups.html",
         summary=summary,
         on_time=on_time,
+        rate_limited=rate_limited,
         at_risk=at_risk,
         q=q,
         topic=topic,
@@ -64,11 +69,9 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         attempt(bus.replays(name)),
         attempt(bus.retries(name, limit=_MAX_GATHERED)),
     )
-    errors = Counter(map(pattern_of, retries)) if isinstance(retries, list) else None
-    labels = []
-    if isinstance(stuck, list) and info.definition is not None and info.definition.fair_by:
-        labeller = Labeller(bus)
-        labels = [await labeller.read(name, each) for each in stuck]
+    tables = tables_of(stuck if isinstance(stuck, list) else [], retries if isinstance(retries, list) else [])
+    places = [row.place for table in tables for row in table.rows]
+    previews = await read_previews(bus, places, info.definition.fair_by if info.definition else None)
     names = {member.id: member.name or member.id for member in info.members}
     return page(
         request,
@@ -81,9 +84,10 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         diagnosis=diagnosis,
         plots=[] if isinstance(activity, HoldfastError) else group_plots(activity.group_samples),
         stuck=stuck,
-        tenants=[each.tenant for each in labels] or [b""] * _MAX_STUCK,
-        errors=errors and errors.most_common(_MAX_STUCK),
+        retries=retries,
         max_stuck=_MAX_STUCK,
+        tables=tables,
+        previews=previews,
         replays=replays,
         may_manage=may_manage,
         form=form,
@@ -91,10 +95,9 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
 
 
 @router.get("/{name}/parked")
-async def confirm_parked(request: Request, name: str, form: Form) -> Response:
+async def confirm_parked(request: Request, bus: Bus, name: str, form: Form) -> Response:
     """Ask before a parked record is delivered again or discarded."""
-    place = (form["topic"], *form.place())
-    return page(request, "parked.html", name=name, place=place, discard=bool(form["discard"]))
+    return await _ask(request, bus, form, "parked.html", name=name, discard=bool(form["discard"]))
 
 
 @router.post("/{name}/parked")
@@ -106,9 +109,9 @@ async def settle_parked(bus: Bus, name: str, form: Form) -> Response:
 
 
 @router.get("/{name}/stuck/{action}")
-async def confirm_action(request: Request, name: str, action: Action, form: Form) -> Response:
+async def confirm_action(request: Request, bus: Bus, name: str, action: Action, form: Form) -> Response:
     """Ask before a stuck record is retried, dead-lettered or discarded."""
-    return page(request, "stuck.html", name=name, action=action, place=(form["topic"], *form.place()))
+    return await _ask(request, bus, form, "stuck.html", name=name, action=action)
 
 
 @router.post("/{name}/stuck/{action}")
@@ -132,7 +135,16 @@ async def confirm_for_error(request: Request, bus: Bus, name: str, action: Actio
     records = [it for it in await bus.retries(name) if pattern_of(it) == form["error"]]
     until = max((epoch_us(it.first_failed_at) for it in records), default=0)
     chosen = {"error": form["error"], "until": until}
-    return page(request, "by_error.html", name=name, action=action, count=len(records), chosen=chosen)
+    previews = await read_previews(bus, [place_of(it) for it in records[:_MAX_STUCK]])
+    return page(
+        request,
+        "by_error.html",
+        name=name,
+        action=action,
+        count=len(records),
+        chosen=chosen,
+        previews=previews,
+    )
 
 
 @router.post("/{name}/errors/{action}")
@@ -143,3 +155,11 @@ async def resolve_error(bus: Bus, name: str, action: Action, form: Form) -> Resp
     done = await bus.resolve_records(name, [it for it in records if pattern_of(it) == form["error"]], action)
     held = action != "retry" and any(it.held_by for it in done)
     return finish("all-held" if held else f"all-{action}" if done else "unchanged", "groups", name)
+
+
+async def _ask(request: Request, bus: Client, form: Form, template: str, **context: Any) -> Response:
+    """Show a question about one record, with its key and value. An unreadable record can still be settled."""
+    place = (form["topic"], *form.place())
+    record = await attempt(read_one(bus, *place, timeout=_READ_SECONDS))
+    value = None if isinstance(record, HoldfastError) else values.show(record.value, "")
+    return page(request, template, place=place, record=record, value=value, **context)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from fastapi import APIRouter, Request, Response
 
-from holdfast.operations.checkup import check_up
+from holdfast import Summary
+from holdfast.operations.checkup import check_up, explain_waits
 from holdfast.web.pages.plots import plots_of
 from holdfast.web.pages.rendering import page
 from holdfast.web.visitors import Bus
@@ -12,6 +13,7 @@ from holdfast.web.visitors import Bus
 router = APIRouter()
 
 _ELECTIONS = 6
+_GROUPS = 6
 _MAX_OF_A_KIND = 3
 
 
@@ -19,6 +21,8 @@ _MAX_OF_A_KIND = 3
 async def overview(request: Request, bus: Bus) -> Response:
     """Show the overview. Without a leader it shows what the remaining brokers know."""
     found = await check_up(bus, limit=_MAX_OF_A_KIND)
+    groups = found.behind.groups[:_GROUPS] if isinstance(found.behind, Summary) else ()
+    waits = await explain_waits(bus, groups if found.health.leader_id else ())
     return page(
         request,
         "overview.html",
@@ -29,6 +33,8 @@ async def overview(request: Request, bus: Bus) -> Response:
         elections=found.activity.elections[::-1][:_ELECTIONS],
         plots=plots_of(found.activity.samples, found.space.quota),
         behind=found.behind,
+        groups=groups,
         on_time=found.on_time,
+        rate_limited=waits.rate_limited,
         at_risk=found.at_risk,
     )

@@ -4,6 +4,7 @@ const REFRESH_MS = 5000;
 const RETRY_MS = 2000;
 const TIMEOUT_MS = 20000;
 const FOCUSABLE = "a, button, [tabindex]";
+const SCROLLABLE = ".map, .scrolls";
 
 export const pause = (milliseconds) => new Promise((resolve) => setTimeout(resolve, milliseconds));
 
@@ -38,9 +39,9 @@ function replace(region, fresh) {
   if (!fresh || (!selection.isCollapsed && region.contains(selection.anchorNode))) return;
   const before = [...region.querySelectorAll(FOCUSABLE)];
   const focused = document.activeElement;
-  const scrolled = region.querySelector(".map")?.scrollLeft;
+  const scrolled = [...region.querySelectorAll(SCROLLABLE)].map((each) => each.scrollLeft);
   region.replaceWith(fresh);
-  if (scrolled) fresh.querySelector(".map")?.scrollTo(scrolled, 0);
+  fresh.querySelectorAll(SCROLLABLE).forEach((each, at) => each.scrollTo(scrolled[at] ?? 0, 0));
   if (before.includes(focused)) {
     // Rows change their order, so a link is found again by its address.
     const after = [...fresh.querySelectorAll(FOCUSABLE)];

@@ -177,3 +177,49 @@ async def test_every_page_works_while_brokers_are_killed(tmp_path):
                 await the_other_pages_on_a_phone(page)
             await pages_recover_from_an_outage(page, cluster)
     assert faults == []
+
+
+async def fail_as_in_an_outage(bus):
+    """Let twelve records fail with a 503, and one with hostile texts fail with a 404."""
+    for topic in ("proc.pages", "proc.dead"):
+        await bus.create_topic(topic, partitions=1)
+    for n in range(12):
+        value = {"document": f"invoice-{n}.pdf", "page": n, "language": "de"}
+        await bus.publish("proc.pages", value, str(n), headers={"customer": ("acme", "globex")[n % 2]})
+    await bus.publish("proc.pages", f'">{MARKUP}\u202e{"W" * 5_000}', MARKUP, headers={"customer": MARKUP})
+    definition = holdfast.GroupDefinition(
+        topics=["proc.pages"],
+        ordering="none",
+        fair_by="customer",
+        dead_letter="proc.dead",
+        retry=holdfast.Retry(attempts=8, initial=600, maximum=600),
+    )
+    async with bus.join("ocr", definition) as member:
+        records = aiter(member)
+        for _ in range(13):
+            record = await anext(records)
+            status = "404 Not Found" if record.offset == 12 else "503 Service Unavailable"
+            await record.nack(error=f"HTTPStatusError: error '{status}' for url 'http://vendor.invalid/ocr'")
+
+
+async def test_an_outage_fits_the_screen_and_its_hopeless_record_is_discarded_alone(bus, http):
+    await fail_as_in_an_outage(bus)
+    async with chromium() as browser:
+        page = await browser.new_page(base_url=str(http.base_url))
+        page.set_default_timeout(PATIENCE_MS)
+        await page.goto("/groups/ocr")
+        await shows(page, "invoice-11.pdf", f'">{MARKUP}')
+        text = await page.locator("#stuck").inner_text()
+        assert (text.count("503 Service Unavailable"), text.count("\u202e")) == (1, 0)
+        assert await page.locator("main img, main script").count() == 0
+        for width in (360, 900, 1400):
+            await page.set_viewport_size({"width": width, "height": 900})
+            assert await page.evaluate(
+                "[...document.querySelectorAll('html, .scrolls')].every(e => e.scrollWidth <= e.clientWidth)"
+            ), width
+        assert await page.evaluate("document.getElementById('stuck').offsetHeight") < 900
+        await page.locator("#stuck li", has_text="404 Not Found").get_by_text("Discard all").click()
+        await shows(page, "Discard 1 record?", MARKUP)
+        await press(page, "Discard")
+        await shows(page, "The records were discarded")
+    assert [each.offset for each in await bus.retries("ocr")] == list(range(12))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import html
+import re
 from datetime import timedelta
 
 import pytest
@@ -67,3 +69,25 @@ async def test_pages_ask_for_a_token_and_offer_only_what_it_allows(tmp_path):
             await http.post("/sign-in", data={"token": await bus.create_token("nobody")})
             for path in ("/topics", "/groups", "/dead-letters", "/routing"):
                 assert "you have no grant" in (await http.get(path)).text, path
+
+
+async def test_only_a_reader_of_the_topic_sees_the_key_and_the_value_of_a_stuck_record(tmp_path):
+    async with secured(tmp_path) as cluster:
+        bus = cluster.admin
+        await cluster.topics("orders")
+        await bus.publish("orders", "secret-value", key="secret-key")
+        async with bus.join("billing", GroupDefinition(topics=["orders"])) as member:
+            await (await anext(aiter(member))).park(error="wait")
+        for grant in ("manage group:billing", "consume group:billing"):
+            await cluster.allow("ada", grant)
+        address, ca = cluster.broker.address_of(Port.TLS), cluster.folder / "tls" / "ca.crt"
+        async with serve(address, tls=True, ca=ca) as http:
+            for identity in ("admin", "ada"):
+                await http.post("/sign-in", data={"token": await bus.create_token(identity)})
+                group = (await http.get("/groups/billing")).text
+                questions = re.findall(r'href="(/groups/billing/[^"]*discard[^"]*)"', group)
+                assert len(questions) == 2
+                for path in ("/groups/billing", *questions):
+                    page = (await http.get(html.unescape(path))).raise_for_status().text
+                    assert ["secret-key" in page, "secret-value" in page] == [identity == "admin"] * 2, path
+                    assert "Discard" in page
