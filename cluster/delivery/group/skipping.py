@@ -11,6 +11,9 @@ parked record. Every fetch calls ``pass_removed`` in the snapshot from which it 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import islice
 
 from holdfast.cluster.delivery.dead_letters.copies import Copy, find_copies
 from holdfast.cluster.delivery.events import CopiesSkipped, RecordsSkipped
@@ -30,6 +33,7 @@ from holdfast.common import redrives
 from holdfast.common.offset_runs import Range, ranges_from
 from holdfast.conditions.budget import Budget
 from holdfast.storage import archive, groups, partitions, rewrites
+from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import PartitionState
@@ -229,6 +233,27 @@ class Skipping:
             flow.settled_in_log(ranges)
             self._store_removed(flow, ranges, now)
         return bool(ranges)
+
+    def pass_unclaimed(self, flow: Flow, claims: Sequence[Range], most: int, now: float) -> None:
+        """Settle the removed records between a returning owner's claims, looking at ``most`` index rows.
+
+        Suppose that offset 6 was erased, and the member claims 5 and 7. If the earlier leader has not stored
+        that it skipped 6, the claim to 7 would be refused as out of order, and its call repeated. That still
+        happens if the rows are not in memory, because a welcome cannot wait.
+        """
+        with suppress(NotLoadedError, DamagedRowError), self._state.context.read() as reader:
+            state = partitions.read_state(reader, *flow.key)
+            if state is None or not claims:
+                return
+            first = max(flow.window.floor, state.start_offset)
+            end = min(claims[-1][0], state.rewrites.removed_below, flow.cursor + flow.window_room, flow.stop)
+            rows = islice(rewrites.rows_between(reader, *flow.key, first, end), most)
+            removed = (found for row in rows for found in rewrites.removed_ranges(row, first, end))
+            unsettled = [found for each in removed for found in flow.window.open_ranges(*each)]
+            if ranges := _without(unsettled, list(claims))[0]:
+                flow.settled_in_log(ranges)
+                flow.seen = max(flow.seen, ranges[-1][1])
+                self._store_removed(flow, ranges, now)
 
     def _find_removed(self, reader: Reader, flow: Flow, state: PartitionState) -> list[Range]:
         """Return the removed records below ``flow.seen`` that are not settled."""
