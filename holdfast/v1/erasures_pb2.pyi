@@ -23,7 +23,7 @@ class EraseRequest(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., keys: _Optional[_Iterable[bytes]] = ..., erase_id: _Optional[bytes] = ..., wait_ms: _Optional[int] = ..., resume: _Optional[bytes] = ...) -> None: ...
 
 class EraseResponse(_message.Message):
-    __slots__ = ("erase_id", "finished", "records", "delayed", "searched", "total", "topics", "other_topics", "unconfirmed_brokers", "hidden_topics", "resume", "problem", "purged_objects", "warnings", "records_by_topic", "late_copies")
+    __slots__ = ("erase_id", "finished", "records", "delayed", "searched", "total", "topics", "other_topics", "unconfirmed_brokers", "hidden_topics", "resume", "problem", "purged_objects", "warnings", "records_by_topic", "late_copies", "holding_groups", "hidden_groups")
     class RecordsByTopicEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -47,6 +47,8 @@ class EraseResponse(_message.Message):
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     RECORDS_BY_TOPIC_FIELD_NUMBER: _ClassVar[int]
     LATE_COPIES_FIELD_NUMBER: _ClassVar[int]
+    HOLDING_GROUPS_FIELD_NUMBER: _ClassVar[int]
+    HIDDEN_GROUPS_FIELD_NUMBER: _ClassVar[int]
     erase_id: bytes
     finished: bool
     records: int
@@ -63,7 +65,9 @@ class EraseResponse(_message.Message):
     warnings: _containers.RepeatedScalarFieldContainer[str]
     records_by_topic: _containers.ScalarMap[str, int]
     late_copies: int
-    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ..., problem: _Optional[str] = ..., purged_objects: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., records_by_topic: _Optional[_Mapping[str, int]] = ..., late_copies: _Optional[int] = ...) -> None: ...
+    holding_groups: _containers.RepeatedScalarFieldContainer[str]
+    hidden_groups: int
+    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ..., problem: _Optional[str] = ..., purged_objects: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., records_by_topic: _Optional[_Mapping[str, int]] = ..., late_copies: _Optional[int] = ..., holding_groups: _Optional[_Iterable[str]] = ..., hidden_groups: _Optional[int] = ...) -> None: ...
 
 class Erasure(_message.Message):
     __slots__ = ("erase_id", "topics", "patterns", "key_hashes", "withdrawal", "withdrawal_hash")

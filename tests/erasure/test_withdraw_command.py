@@ -413,3 +413,15 @@ def test_ctrl_c_at_the_question_leaves_no_file(shop, monkeypatch):
     monkeypatch.setattr("holdfast.cli.commands.withdraw.confirm", interrupt)
     shop(f"{LINE} --yes", status=INTERRUPTED)
     assert os.listdir() == []
+
+
+@pytest.mark.parametrize("line", [LINE, "erase k1 --topic a"])
+def test_a_removal_names_the_groups_that_may_still_handle_the_records(shop, line):
+    for name in ("busy", "idle"):
+        shop.bus.create_group(name, GroupDefinition(topics="a", ordering="none"))
+    held = shop.bus.receive("busy", 10)
+    place = "{}[{}]@{}".format(*held[-1].record[:3])
+    assert "holds it, and may not have begun it" in shop(f"where {place}").out
+    done = shop(f"{line} --yes")
+    assert "group busy may still handle records" in done.out + done.err
+    assert "idle" not in done.out + done.err

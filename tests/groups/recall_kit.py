@@ -28,12 +28,15 @@ class Scene:
         for topic in ("t", "dead"):
             await self.bus.create_topic(topic, partitions=1)
         if way != "subscribe":
-            settings = {"retry": Retry(attempts=1), "dead_letter": "dead"} | (group or {})
+            settings = group or {"retry": Retry(attempts=1), "dead_letter": "dead"}
             await self.bus.create_group("g", GroupDefinition(topics="t", ordering=ordering, **settings))
         await self.bus.publish_many("t", [b"%d" % n for n in ALL], ["bad" if n % 2 else f"k{n}" for n in ALL])
         if way is not None:
-            self.tasks.append(asyncio.create_task(self._work(way, ordering, options)))
-            await asyncio.sleep(0.5)
+            await self.add_worker(way, ordering, **options)
+
+    async def add_worker(self, way="handler", ordering="partition", **options):
+        self.tasks.append(asyncio.create_task(self._work(way, ordering, options)))
+        await asyncio.sleep(0.5)
 
     async def handle(self, record: Record):
         self.begun.append(int(record.value))

@@ -6,12 +6,13 @@ import pytest
 
 from holdfast import Recalled, Revoking
 from holdfast.cluster.delivery.group import recalls
-from holdfast.cluster.delivery.partition.flow import MOST_RELEASES
+from holdfast.cluster.delivery.group.skipping import Skipping
+from holdfast.cluster.delivery.partition import flow
 from holdfast.errors import UnavailableError
 from tests.groups.recall_kit import ALL, GOOD, play
 
 ORDERINGS = ("partition", "key", "none")
-MEMBERS = [*(("handler", each) for each in ORDERINGS), ("join", "partition"), ("join", "none")]
+MEMBERS = [*(("handler", each) for each in ORDERINGS), ("join", "partition")]
 #: Each action comes with the records that may still begin, and the lag that remains.
 ACTIONS = {
     "erase": (lambda it: it.bus.erase("t", "bad"), GOOD, 0),
@@ -119,8 +120,9 @@ def test_changes_that_concern_no_held_record_recall_nothing():
     play(story, nodes=3)
 
 
-def test_many_recalls_charge_nothing_run_no_hook_and_have_their_own_count():
-    hooks, times = [], MOST_RELEASES + 2
+def test_many_recalls_charge_nothing_run_no_hook_and_have_their_own_count(monkeypatch):
+    hooks, times = [], 5
+    monkeypatch.setattr(flow, "MOST_RELEASES", times - 1)
 
     async def hook(partitions):
         hooks.append(partitions)
@@ -199,3 +201,44 @@ def test_every_receive_says_that_the_group_is_paused_and_acks_count(caplog):
         assert caplog.text.count("the group is paused") == caplog.text.count("has been resumed") == 1
 
     play(story)
+
+
+def test_a_new_leader_grants_the_claims_behind_erased_records_whose_skip_was_not_stored(monkeypatch):
+    async def story(scene):
+        await scene.start(None)
+        await scene.bus.erase("t", "k0")
+        with monkeypatch.context() as patch:
+            patch.setattr(Skipping, "_store", lambda *_: None)
+            await scene.add_worker()
+            scene.kill_leader()
+        await asyncio.sleep(3)
+        assert await scene.finish() == ALL[1:]
+
+    play(story, nodes=3)
+
+
+@pytest.mark.parametrize(("key", "named"), [("k0", ("g",)), ("bad", ())], ids=["running", "prefetched"])
+def test_an_erase_names_a_group_only_if_its_worker_keeps_an_erased_record(key, named):
+    async def story(scene):
+        await scene.start()
+        assert (await scene.bus.erase("t", key)).holding_groups == named
+
+    play(story)
+
+
+def test_an_erase_names_an_at_most_once_group():
+    async def story(scene):
+        await scene.start("join", "none", {"semantics": "at_most_once"})
+        assert (await scene.bus.erase("t", "bad")).holding_groups == ("g",)
+
+    play(story)
+
+
+def test_an_erase_names_a_group_whose_caller_got_records_from_an_earlier_leader():
+    async def story(scene):
+        await scene.start(None, "none")
+        await scene.bus.receive("g", 5)
+        scene.kill_leader()
+        assert (await scene.bus.erase("t", "bad")).holding_groups == ("g",)
+
+    play(story, nodes=3)

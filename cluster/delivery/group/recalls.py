@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.group.shared_limits import NO_LIMITS, Limits
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Holder
+from holdfast.cluster.group_definition import Semantics
 from holdfast.common.offset_runs import count
 from holdfast.storage import partitions
 from holdfast.storage.damage import DamagedRowError
@@ -70,7 +71,7 @@ def around_reload(state: GroupState, partition: GroupPartition) -> Iterator[None
 def after_removal(state: GroupState) -> None:
     """Recall the partitions in which an erasure or a withdrawal may have removed a held record."""
     for partition in state.partitions:
-        if partition.leased and _may_hold_removed(state, partition):
+        if may_hold_removed(state, partition):
             recall(state, partition, partition.holders())
 
 
@@ -87,7 +88,7 @@ def around_claims(state: GroupState, session: Session) -> Iterator[None]:
     yield
     for partition in state.partitions if session.holder.in_flight else ():
         claims = partition.flow.leases.of(session.holder)
-        if claims and (is_doubtful or state.is_paused or _may_hold_removed(state, partition)):
+        if claims and (is_doubtful or state.is_paused or may_hold_removed(state, partition)):
             recall(state, partition, [session.holder])
             if state.definition.where:
                 partition.flow.unjudged.update(at for it in claims for at in range(it.first, it.end))
@@ -100,7 +101,10 @@ def _count_unsettled(partition: GroupPartition) -> Counter[Holder]:
     return held
 
 
-def _may_hold_removed(state: GroupState, partition: GroupPartition) -> bool:
+def may_hold_removed(state: GroupState, partition: GroupPartition) -> bool:
+    """Tell whether a record of a partition may have been removed while it is leased."""
+    if not partition.leased:
+        return False
     flow = partition.flow
     try:
         with state.context.read() as reader:
@@ -113,3 +117,11 @@ def _may_hold_removed(state: GroupState, partition: GroupPartition) -> bool:
     if flow.rewritten_at == log.rewrites.changed_at:  # A fetch has already looked the removed records up.
         return any(flow.leases.at(offset) for offset in flow.removed_held)
     return any(it.first < log.rewrites.removed_below for it in flow.leases)
+
+
+def is_out_of_reach(state: GroupState) -> bool:
+    """Tell whether a member may have records for which this leader knows no lease."""
+    if state.definition.semantics == Semantics.AT_MOST_ONCE:
+        return not state.members.empty
+    sessions = (seat.session for seat in state.members.seats.values() if not seat.over)
+    return any(it is None or it.silent or not it.welcomed or it.holder.is_stalled for it in sessions)

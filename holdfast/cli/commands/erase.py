@@ -12,6 +12,7 @@ from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm, counting
 from holdfast.cli.framework.options import Yes
 from holdfast.cli.framework.times import parse_seconds
+from holdfast.cli.output.removals import holding_groups
 from holdfast.cli.output.results import Note, Result, Text
 from holdfast.text.plain_text import readable
 from holdfast.text.sizes import counted
@@ -91,6 +92,7 @@ def _describe(done: Erased, keys: int, dry_run: bool) -> Iterator[Text]:
             f"copies may be in {hidden} for which you have no grant; ask an administrator to repeat the "
             "erase, and then to add the topics that it names"
         )
+    yield from map(Note, holding_groups(done))
     for broker in done.unconfirmed_brokers:
         yield Note(f"{broker} has not confirmed the erase; it applies the erase when it catches up")
     for warning in done.warnings:

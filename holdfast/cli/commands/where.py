@@ -249,7 +249,7 @@ def _stage(each: holdfast.RecordInGroup) -> str:
 def _details(each: holdfast.RecordInGroup, error: str | None) -> str:
     parts = []
     if each.member:
-        parts.append(f"{readable(each.member.encode())} works on it")
+        parts.append(f"{readable(each.member.encode())} holds it, and may not have begun it")
     retry = each.retry
     if retry is not None:
         since = {0: "since", 1: "failed once at"}.get(retry.attempts, f"failed {retry.attempts} times since")

@@ -14,6 +14,7 @@ from holdfast.cli.framework.confirming import check_confirmable, check_given, co
 from holdfast.cli.framework.options import Topic, Yes
 from holdfast.cli.framework.times import parse_position, parse_seconds
 from holdfast.cli.output.printing import attributes, note
+from holdfast.cli.output.removals import holding_groups
 from holdfast.cli.output.results import Result, wants_json
 from holdfast.text import shell
 from holdfast.text.sizes import counted
@@ -22,7 +23,10 @@ if TYPE_CHECKING:
     from holdfast import Withdrawal
 
 _WHAT = "a withdrawal removes records for all readers"
-_FIELDS = "topic records by_topic passed skipped hidden_topics warnings file late_copies unconfirmed_brokers"
+_FIELDS = (
+    "topic records by_topic passed skipped hidden_topics warnings file late_copies unconfirmed_brokers "
+    "holding_groups hidden_groups"
+)
 
 
 @command(timeout=None)
@@ -153,6 +157,7 @@ def _groups(found: Withdrawal) -> Iterator[str]:
 
 
 def _afterwards(done: Withdrawal) -> Iterator[str]:
+    yield from holding_groups(done)
     if done.late_copies:
         yield f"the brokers made {done.late_copies:,} of the copies after the preview"
     for broker in done.unconfirmed_brokers:

@@ -121,6 +121,8 @@ def from_response(answer: pb.EraseResponse) -> Erased:
         tuple(answer.unconfirmed_brokers),
         answer.hidden_topics,
         tuple(answer.warnings),
+        tuple(answer.holding_groups),
+        answer.hidden_groups,
     )
 
 

@@ -135,6 +135,8 @@ class WithdrawalCalls(ReadingCalls, TopicCalls, GroupCalls, EraseCalls):
             file=str(path),
             late_copies=answer.late_copies,
             unconfirmed_brokers=tuple(answer.unconfirmed_brokers),
+            holding_groups=tuple(answer.holding_groups),
+            hidden_groups=answer.hidden_groups,
             _plan=None,
         )
 

@@ -18,6 +18,9 @@ class Erased:
         unconfirmed_brokers: brokers that are down or behind. They apply the erase when they catch up.
         hidden_topics: how many topics ``other_topics`` omits because you have no grant for them.
         warnings: why the archive may keep bytes of the records, such as a bucket with versioning.
+        holding_groups: the groups that may still handle removed records, for example in a running call. A dry
+            run names none.
+        hidden_groups: how many groups ``holding_groups`` omits because you have no grant for them.
     """
 
     records: int
@@ -27,3 +30,5 @@ class Erased:
     unconfirmed_brokers: tuple[str, ...] = ()
     hidden_topics: int = 0
     warnings: tuple[str, ...] = ()
+    holding_groups: tuple[str, ...] = ()
+    hidden_groups: int = 0

@@ -78,6 +78,9 @@ class Withdrawal:
         file: the file that holds the records. It is None in a preview, and if no record was selected.
         late_copies: how many of the removed copies were made after the preview.
         unconfirmed_brokers: brokers that are down or behind. They remove the records when they catch up.
+        holding_groups: the groups that may still handle removed records, for example in a running call. A dry
+            run names none.
+        hidden_groups: how many groups ``holding_groups`` omits because you have no grant for them.
     """
 
     topic: str
@@ -91,6 +94,8 @@ class Withdrawal:
     late_copies: int = 0
     unconfirmed_brokers: tuple[str, ...] = ()
     _plan: Plan | None = field(default=None, repr=False, compare=False)
+    holding_groups: tuple[str, ...] = ()
+    hidden_groups: int = 0
 
 
 def plan_of(preview: Withdrawal) -> Plan:

@@ -165,6 +165,7 @@ class Delivery(Struct, Generic[_R]):
     """The records that are leased to the caller, and `refused` if the request had acks or nacks."""
 
     records: list[_R]
+    paused: Annotated[bool, Meta(description="Present while the group is paused.")] = False
     replay: Annotated[
         str, Meta(description="The named replay of all these records; absent if they are live.")
     ] = ""
@@ -255,7 +256,8 @@ async def receive(
     ]
     settled = outcomes.answer(found.refused) if asked.acks or asked.nacks else {}
     replay = {"replay": name} if found and (name := found[0].record.replay) else {}
-    return name_ignored(request, used, {"records": records, **replay, **settled})
+    paused = {"paused": True} if found.is_paused else {}
+    return name_ignored(request, used, {"records": records, **paused, **replay, **settled})
 
 
 @router.post("/groups/{group}/settle", **describe(takes={JSON: Settle}, returns={JSON: Settled}))

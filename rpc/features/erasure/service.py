@@ -18,6 +18,7 @@ from holdfast.cluster.state.withdrawal import check_topics, counts_of
 from holdfast.errors import DeadlineExceededError, NoLeaderError, PermissionDeniedError
 from holdfast.rpc.access.audit import AuditEvent, Auditor, Trail
 from holdfast.rpc.access.policy import Need
+from holdfast.rpc.features.erasure.holding_groups import holding_groups
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.runtime.node import Node
@@ -190,6 +191,10 @@ class ErasureService(Service):
         if progress.finished_at:
             answer.unconfirmed_brokers.extend(await self._confirm(progress.finished_at, left() / 2))
             answer.warnings.extend(text for of, text in self._node.erasure_warnings if of == number)
+            if progress.records:
+                names = await holding_groups(self._node, set(progress.topic_ids), left() / 2)
+                answer.holding_groups.extend(it for it in names if self._policy.may(Need(None, "group", it)))
+                answer.hidden_groups = len(names) - len(answer.holding_groups)
         else:
             answer.problem, answer.purged_objects = problem, self._node.purged_objects
         return answer

@@ -949,3 +949,23 @@ def test_a_static_member_that_returns_in_the_same_process_is_not_charged() -> No
     a.connect()
     world.settle_down()
     assert (len(a.seen), world.retries()) == (2, {})
+
+
+@pytest.mark.parametrize("record_comes", ["never", "before", "after"])
+def test_a_let_go_after_a_recall_holds_only_until_the_partitions_next_record(record_comes: str) -> None:
+    """A worker of release 1.0 lets go after a recall, and calls ``on_assigned`` again for the next record."""
+    world = World({"t": 2})
+    a = Client(world, "a", definition=definition(), lets_go=True)
+    for step in ("before", "let go", "after"):
+        for partition in (0, 1):
+            if step == record_comes:
+                world.publish("t", partition, b"")
+            elif step == "let go":
+                a.let_go(("t", partition))
+        world.run()
+    a.ack(*a.seen)
+    world.define(ack_timeout_ms=60_000)
+    world.settle_down()
+    Client(world, "b")
+    world.settle_down()
+    assert ("b" in world.owners().values()) == (record_comes == "never")

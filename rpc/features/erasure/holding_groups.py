@@ -1,0 +1,48 @@
+"""Finds the groups whose members may still handle records that an erasure has removed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+
+from holdfast.cluster.delivery.group.recalls import is_out_of_reach, may_hold_removed
+from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.names import live_group
+from holdfast.rpc.runtime.node import Node
+from holdfast.storage import groups, members
+
+#: Members get this long to answer a recall, so that a group which has given everything back is not named.
+_ANSWER_S, _POLL_S = 0.25, 0.05
+
+
+async def holding_groups(node: Node, topic_ids: Collection[int], timeout: float) -> list[str]:
+    """Name the groups that may hold removed records of these topics. In doubt, a group is named.
+
+    Raises:
+        HoldfastError: this broker no longer leads.
+    """
+    live = node.groups.host().live.groups
+    found = _with_absent_members(node, topic_ids, live)
+    readers = [it.state for it in live.values() if not it.state.topics.keys().isdisjoint(topic_ids)]
+    found.update(state.name for state in readers if is_out_of_reach(state))
+    holding = [state for state in readers if _holds(state, topic_ids)]
+    for _ in range(int(min(_ANSWER_S, timeout) / _POLL_S)):
+        if holding:
+            await asyncio.sleep(_POLL_S)
+            # A group that was rebuilt meanwhile has lost track of its members' records.
+            holding = [state for state in holding if state.outdated or _holds(state, topic_ids)]
+    found.update(state.name for state in holding)
+    return sorted(set(map(live_group, found)))
+
+
+def _holds(state: GroupState, topic_ids: Collection[int]) -> bool:
+    return any(it.key[0] in topic_ids and may_hold_removed(state, it) for it in state.partitions)
+
+
+def _with_absent_members(node: Node, topic_ids: Collection[int], loaded: Collection[str]) -> set[str]:
+    """Return the topics' groups that have members of an earlier leader, of which none has returned."""
+    with node.store.read() as reader:
+        names = {name for name, _, _ in members.scan_all(reader) if name not in loaded}
+        return {
+            name for name in names if any(it.topic_id in topic_ids for it in groups.offsets(reader, name))
+        }
