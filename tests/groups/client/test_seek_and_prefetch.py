@@ -1,4 +1,4 @@
-"""A seek drops a member's prefetched records only if the group is ordered by partition."""
+"""A seek drops a member's prefetched records in every ordering."""
 
 import pytest
 
@@ -6,8 +6,8 @@ import holdfast
 from holdfast.testing import TestBus
 
 
-@pytest.mark.parametrize(("ordering", "handled_later"), [("partition", 0), ("key", 9), ("none", 9)])
-async def test_a_seek_to_the_end_leaves_the_prefetched_records_by_ordering(ordering, handled_later):
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+async def test_a_seek_to_the_end_drops_a_handlers_prefetched_records(ordering):
     bus, handled = holdfast.connect("testbus:1"), []
 
     @bus.subscriber("t", group="g", ordering=ordering, prefetch=10)
@@ -22,11 +22,11 @@ async def test_a_seek_to_the_end_leaves_the_prefetched_records_by_ordering(order
         assert handled == [0]
         await bus.seek_group("g", to="latest")
         await test.advance(200)
-        assert len(handled) == 1 + handled_later
+        assert handled == [0]
 
 
-@pytest.mark.parametrize(("ordering", "is_kept"), [("partition", False), ("key", True), ("none", True)])
-async def test_a_member_of_join_keeps_its_prefetched_records_by_ordering(ordering, is_kept):
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+async def test_a_member_of_join_drops_its_prefetched_records(ordering):
     bus = holdfast.connect("testbus:1")
     async with TestBus(bus) as test, bus:
         await bus.create_topic("t", partitions=1)
@@ -39,4 +39,4 @@ async def test_a_member_of_join_keeps_its_prefetched_records_by_ordering(orderin
             await bus.publish("t", b"new")
             await test.advance(1)
             (second,) = await member.take(1)
-            assert second.value == (b"old" if is_kept else b"new")
+            assert second.value == b"new"
