@@ -108,6 +108,7 @@ def _group(context: EntryContext, op: log_pb2.PutGroupOp | log_pb2.DeleteGroupOp
         return None
     about = stored(row)
     state = ChangedState(group=about.definition if about.HasField("definition") else None)
+    state.paused = isinstance(op, log_pb2.DeleteGroupOp) and about.paused_at_us > 0
     if isinstance(op, log_pb2.DeleteGroupOp) or (
         state.HasField("group")
         and op.definition.HasField("where")

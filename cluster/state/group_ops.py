@@ -85,8 +85,13 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
 def pause_group(context: EntryContext, op: log_pb2.PauseGroupOp) -> log_pb2.OpResult:
     """Pause or resume a group and its named replay. A repeat changes nothing."""
     w, name = context.w, check_group_name(op.group)
-    if (row := groups.read(w, name)) is None or definition_of(row) is None:
+    if (row := groups.read(w, name)) is None:
         raise unknown_group(name)
+    if definition_of(row) is None:
+        raise FailedPreconditionError(
+            f"group {name!r} has only offsets, and no definition; define it first: "
+            f"holdfast group create {name} --topic TOPIC"
+        )
     about = stored(row)
     if op.paused != bool(about.paused_at_us):
         about.paused_at_us = context.time_us if op.paused else 0

@@ -24,6 +24,7 @@ from holdfast.client.calls.find_records import FindCalls
 from holdfast.client.calls.groups import GroupCalls
 from holdfast.client.calls.joining import MemberCalls
 from holdfast.client.calls.monitoring import MonitoringCalls
+from holdfast.client.calls.pausing import PauseCalls
 from holdfast.client.calls.quotas import QuotaCalls
 from holdfast.client.calls.reading import ReadingCalls
 from holdfast.client.calls.receiving import ReceiveCalls
@@ -80,6 +81,7 @@ class Client(
     TopicCalls,
     ClusterCalls,
     GroupCalls,
+    PauseCalls,
     DeadLetterCalls,
     BackupCalls,
     AccessCalls,

@@ -30,6 +30,7 @@ from holdfast.operations.disks import Space, of_disk_speed, of_slow_leader, of_s
 from holdfast.operations.doubled_routes import needs_topics, of_doubled
 from holdfast.operations.findings import Expiry, Finding
 from holdfast.operations.outboxes import of_outboxes
+from holdfast.operations.pauses import LONG_PAUSE, of_long_pauses, pauses_of
 from holdfast.operations.readings import of_readings
 from holdfast.operations.refused_publishes import of_refused_publishes
 from holdfast.operations.sites import of_sites
@@ -61,6 +62,8 @@ class Checkup:
     expiry: Expiry | None
     on_time: frozenset[str] = frozenset()
     at_risk: frozenset[str] = frozenset()
+    #: The groups whose pause is no finding yet, each with the time of that pause.
+    recent_pauses: tuple[tuple[str, datetime], ...] = ()
 
 
 async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: float | None = None) -> Checkup:
@@ -105,6 +108,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         )
         unseen = await checks.listed(checks.unseen()) if whole else []
     activity = Activity() if isinstance(history, HoldfastError) else history
+    groups = await checks.listed(bus.groups(timeout=timeout)) if health.leader_id is not None else []
+    pauses = pauses_of(groups or (behind.groups if isinstance(behind, Summary) else ()))
     on_time = _on_time(diagnoses)
     space = space_of(health, activity)
     expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
@@ -118,16 +123,16 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         *of_sites(health),
         *findings.of_copies(health),
         *archive[:limit],
+        *islice(of_long_pauses(pauses, now), limit),
     ]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += islice(findings.of_retention(failing), limit)
         counts = {name: it.stuck for name, it in diagnoses.items()}
-        found += findings.of_groups(behind, failing, stuck, on_time, now, limit, counts)
+        found += findings.of_groups(behind, failing, stuck, on_time, now, limit, counts, pauses)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
-    found += [*islice(findings.of_replays(replays, now), limit), *of_readings(activity, limit)]
+    found += [*islice(findings.of_replays(replays, pauses, now), limit), *of_readings(activity, limit)]
     found += [*of_outboxes(activity, limit), *findings.of_totals(activity)]
     found += of_refused_publishes(activity)
-    groups = await checks.listed(bus.groups(timeout=timeout)) if health.leader_id is not None else []
     found += islice(findings.of_dropped_topics(groups), limit)
     found += islice(findings.of_both_ends(routes, groups), limit)
     topics = await checks.listed(bus.topics(timeout=timeout)) if needs_topics(routes) else []
@@ -136,7 +141,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         found.append(Finding("unchecked", "warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")
     at_risk = findings.groups_at_risk(failing) if isinstance(failing, Summary) else frozenset()
-    return Checkup(found, health, activity, behind, space, expiry, on_time, at_risk)
+    recent = tuple((name, since) for name, since in pauses.items() if now - since <= LONG_PAUSE)
+    return Checkup(found, health, activity, behind, space, expiry, on_time, at_risk, recent)
 
 
 class Waits(NamedTuple):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from itertools import product
@@ -253,6 +253,7 @@ def of_groups(
     now: datetime,
     limit: int,
     stuck_counts: dict[str, int],
+    paused: Collection[str],
 ) -> Iterator[Finding]:
     """Yield the findings about missed records, stuck keys, failing filters, late groups and dead letters.
 
@@ -267,7 +268,8 @@ def of_groups(
         yield Finding("near_pause", "warn", title, advice, ("groups", name), command("group retries", name))
     for name, loss in sorted(failing.recent_losses.items()):
         title = f"Group {name} has missed records"
-        advice = f"It has {loss}. If retention was the cause, increase it or add workers."
+        cure = "resume the group" if name in paused else "add workers"
+        advice = f"It has {loss}. If retention was the cause, increase it or {cure}."
         yield Finding(
             "group_missed", "warn", title, advice, ("groups", name), command("group describe", name)
         )
@@ -298,7 +300,7 @@ def of_groups(
         title = f"The filter of group {name} fails"
         look = command("group describe", name)
         yield Finding("filter_fails", "warn", title, f"{failures}.", ("groups", name), look, (failures,))
-    explained = {*stuck, *on_time, *groups_at_risk(failing)}
+    explained = {*stuck, *on_time, *paused, *groups_at_risk(failing)}
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in explained]
     # Groups without members come first, so that `limit` does not cut them off in favour of mere backlogs.
     for group in sorted(late, key=lambda it: bool(it.members))[:limit]:
@@ -373,7 +375,7 @@ def of_dropped_topics(groups: Sequence[GroupInfo]) -> Iterator[Finding]:
         )
 
 
-def of_replays(replays: Sequence[ReplayInfo], now: datetime) -> Iterator[Finding]:
+def of_replays(replays: Sequence[ReplayInfo], paused: Collection[str], now: datetime) -> Iterator[Finding]:
     """Yield the findings about named replays that no worker takes, or that retention has overtaken."""
     for replay in replays:
         page, listing = ("groups", replay.group), command("group replay list")
@@ -382,7 +384,7 @@ def of_replays(replays: Sequence[ReplayInfo], now: datetime) -> Iterator[Finding
             advice = "A backup may still have them. Cancel the replay when it has finished."
             yield Finding("replay_missed", "warn", title, advice, page, listing)
         is_old = (now - replay.started_at).total_seconds() >= BEHIND_SECONDS
-        if is_old and replay.state == "running" and not replay.members:
+        if is_old and replay.state == "running" and not replay.members and replay.group not in paused:
             title = f"No worker of group {replay.group} accepts replay {replay.name}"
             advice = (
                 "Start a worker whose handler has on_replay=, call Receive with takes_replays, "

@@ -77,7 +77,7 @@ RULES = {
     "backlog_full": _Rule(
         lambda share: share >= 1,
         "Publishes to {subject} are refused because a group is too far behind",
-        "Fix or add that group's workers, or raise the backlog limit.",
+        "If that group is paused, resume it. Otherwise fix or add its workers, or raise the backlog limit.",
         "topic describe {}",
     ),
     "timers_overdue": _Rule(

@@ -198,7 +198,7 @@ class LocalNode:
         """Return a channel to the services; ``on_call`` is told of the path of each call before it begins."""
 
         def called(path: str) -> None:
-            if path.endswith(("/Subscribe", "/Receive", "/Settle", "/DeleteGroup")):
+            if path.endswith(("/Subscribe", "/Receive", "/Settle", "/DeleteGroup", "/GetInFlight")):
                 self._has_new_call = True
                 self._turns = self._turns or asyncio.get_running_loop().create_task(self._serve_streams())
             on_call(path)

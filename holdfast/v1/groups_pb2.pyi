@@ -75,6 +75,7 @@ class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOTTLENECK_DELIVERY: _ClassVar[Bottleneck]
     BOTTLENECK_FAILING: _ClassVar[Bottleneck]
     BOTTLENECK_RATE_LIMIT: _ClassVar[Bottleneck]
+    BOTTLENECK_PAUSED: _ClassVar[Bottleneck]
 RESOLUTION_UNSPECIFIED: Resolution
 RESOLUTION_RETRY: Resolution
 RESOLUTION_DEAD_LETTER: Resolution
@@ -124,6 +125,7 @@ BOTTLENECK_RESTING: Bottleneck
 BOTTLENECK_DELIVERY: Bottleneck
 BOTTLENECK_FAILING: Bottleneck
 BOTTLENECK_RATE_LIMIT: Bottleneck
+BOTTLENECK_PAUSED: Bottleneck
 
 class Group(_message.Message):
     __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics", "position", "warnings", "skipped_letters", "paused_at_us")
@@ -170,6 +172,20 @@ class PauseGroupRequest(_message.Message):
     name: str
     paused: bool
     def __init__(self, name: _Optional[str] = ..., paused: bool = ...) -> None: ...
+
+class GetInFlightRequest(_message.Message):
+    __slots__ = ("group",)
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    def __init__(self, group: _Optional[str] = ...) -> None: ...
+
+class InFlight(_message.Message):
+    __slots__ = ("records", "paused")
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    records: int
+    paused: bool
+    def __init__(self, records: _Optional[int] = ..., paused: bool = ...) -> None: ...
 
 class SkippedLetters(_message.Message):
     __slots__ = ("count", "last_topic")
@@ -528,7 +544,7 @@ class DiagnoseGroupRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class Diagnosis(_message.Message):
-    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status", "retention_used")
+    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status", "retention_used", "paused_at_us")
     class RetentionUsedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -556,6 +572,7 @@ class Diagnosis(_message.Message):
     OVERDUE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     RETENTION_USED_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_AT_US_FIELD_NUMBER: _ClassVar[int]
     bottleneck: Bottleneck
     lag: int
     waiting: int
@@ -576,7 +593,8 @@ class Diagnosis(_message.Message):
     overdue_seconds: float
     status: RecordStatus
     retention_used: _containers.ScalarMap[str, float]
-    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., retention_used: _Optional[_Mapping[str, float]] = ...) -> None: ...
+    paused_at_us: int
+    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., retention_used: _Optional[_Mapping[str, float]] = ..., paused_at_us: _Optional[int] = ...) -> None: ...
 
 class DeadLetterFilter(_message.Message):
     __slots__ = ("group", "origin_topic", "error_contains", "key", "from_us", "to_us", "offsets", "partition")

@@ -59,6 +59,11 @@ class GroupsStub(object):
                 request_serializer=holdfast_dot_v1_dot_groups__pb2.PauseGroupRequest.SerializeToString,
                 response_deserializer=holdfast_dot_v1_dot_groups__pb2.Group.FromString,
                 _registered_method=True)
+        self.GetInFlight = channel.unary_unary(
+                '/holdfast.v1.Groups/GetInFlight',
+                request_serializer=holdfast_dot_v1_dot_groups__pb2.GetInFlightRequest.SerializeToString,
+                response_deserializer=holdfast_dot_v1_dot_groups__pb2.InFlight.FromString,
+                _registered_method=True)
         self.DeleteGroup = channel.unary_unary(
                 '/holdfast.v1.Groups/DeleteGroup',
                 request_serializer=holdfast_dot_v1_dot_groups__pb2.DeleteGroupRequest.SerializeToString,
@@ -143,6 +148,13 @@ class GroupsServicer(object):
 
     def PauseGroup(self, request, context):
         """Stops or resumes all deliveries of a group and its named replay. From feature level 10 on.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetInFlight(self, request, context):
+        """Counts the records that workers hold. After a pause, poll this call to wait for the running calls.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -245,6 +257,11 @@ def add_GroupsServicer_to_server(servicer, server):
                     servicer.PauseGroup,
                     request_deserializer=holdfast_dot_v1_dot_groups__pb2.PauseGroupRequest.FromString,
                     response_serializer=holdfast_dot_v1_dot_groups__pb2.Group.SerializeToString,
+            ),
+            'GetInFlight': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetInFlight,
+                    request_deserializer=holdfast_dot_v1_dot_groups__pb2.GetInFlightRequest.FromString,
+                    response_serializer=holdfast_dot_v1_dot_groups__pb2.InFlight.SerializeToString,
             ),
             'DeleteGroup': grpc.unary_unary_rpc_method_handler(
                     servicer.DeleteGroup,
@@ -432,6 +449,33 @@ class Groups(object):
             '/holdfast.v1.Groups/PauseGroup',
             holdfast_dot_v1_dot_groups__pb2.PauseGroupRequest.SerializeToString,
             holdfast_dot_v1_dot_groups__pb2.Group.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetInFlight(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/holdfast.v1.Groups/GetInFlight',
+            holdfast_dot_v1_dot_groups__pb2.GetInFlightRequest.SerializeToString,
+            holdfast_dot_v1_dot_groups__pb2.InFlight.FromString,
             options,
             channel_credentials,
             insecure,

@@ -132,6 +132,7 @@ class Groups:
     ListGroups = Method[groups_pb2.ListGroupsRequest, groups_pb2.ListGroupsResponse]("/holdfast.v1.Groups/ListGroups", groups_pb2.ListGroupsResponse)
     SeekGroup = Method[groups_pb2.SeekGroupRequest, groups_pb2.Group]("/holdfast.v1.Groups/SeekGroup", groups_pb2.Group)
     PauseGroup = Method[groups_pb2.PauseGroupRequest, groups_pb2.Group]("/holdfast.v1.Groups/PauseGroup", groups_pb2.Group)
+    GetInFlight = Method[groups_pb2.GetInFlightRequest, groups_pb2.InFlight]("/holdfast.v1.Groups/GetInFlight", groups_pb2.InFlight)
     DeleteGroup = Method[groups_pb2.DeleteGroupRequest, groups_pb2.DeleteGroupResponse]("/holdfast.v1.Groups/DeleteGroup", groups_pb2.DeleteGroupResponse)
     GetLag = Method[groups_pb2.GetLagRequest, groups_pb2.GetLagResponse]("/holdfast.v1.Groups/GetLag", groups_pb2.GetLagResponse)
     ListRetries = Method[groups_pb2.ListRetriesRequest, groups_pb2.ListRetriesResponse]("/holdfast.v1.Groups/ListRetries", groups_pb2.ListRetriesResponse)

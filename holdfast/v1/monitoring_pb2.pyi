@@ -241,7 +241,7 @@ class TopicSummary(_message.Message):
     def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., appended_per_second: _Optional[float] = ..., dead_letters: _Optional[int] = ...) -> None: ...
 
 class GroupSummary(_message.Message):
-    __slots__ = ("name", "topics", "members", "lag", "lag_seconds", "retrying", "parked", "settled_per_second", "dead_letter_topic")
+    __slots__ = ("name", "topics", "members", "lag", "lag_seconds", "retrying", "parked", "settled_per_second", "dead_letter_topic", "paused_at_us")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
@@ -251,6 +251,7 @@ class GroupSummary(_message.Message):
     PARKED_FIELD_NUMBER: _ClassVar[int]
     SETTLED_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_AT_US_FIELD_NUMBER: _ClassVar[int]
     name: str
     topics: _containers.RepeatedScalarFieldContainer[str]
     members: int
@@ -260,7 +261,8 @@ class GroupSummary(_message.Message):
     parked: int
     settled_per_second: float
     dead_letter_topic: str
-    def __init__(self, name: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., members: _Optional[int] = ..., lag: _Optional[int] = ..., lag_seconds: _Optional[float] = ..., retrying: _Optional[int] = ..., parked: _Optional[int] = ..., settled_per_second: _Optional[float] = ..., dead_letter_topic: _Optional[str] = ...) -> None: ...
+    paused_at_us: int
+    def __init__(self, name: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., members: _Optional[int] = ..., lag: _Optional[int] = ..., lag_seconds: _Optional[float] = ..., retrying: _Optional[int] = ..., parked: _Optional[int] = ..., settled_per_second: _Optional[float] = ..., dead_letter_topic: _Optional[str] = ..., paused_at_us: _Optional[int] = ...) -> None: ...
 
 class ListStuckRecordsRequest(_message.Message):
     __slots__ = ("group", "limit", "held_ms")

@@ -88,6 +88,7 @@ class GroupsMoment:
         truncated: the number of the groups' partitions that are not shown.
         left_out: the number of groups that are not among ``members``.
         dead_left_out: the number of dead-letter topics that are not among ``dead``.
+        pauses: each paused group, with the seconds since its pause.
     """
 
     lags: tuple[GroupLag, ...] = ()
@@ -96,6 +97,7 @@ class GroupsMoment:
     dead: tuple[DeadLetters, ...] = ()
     left_out: int = 0
     dead_left_out: int = 0
+    pauses: tuple[tuple[str, float], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -545,6 +547,13 @@ GAUGES = (
         "Records that a group's members are processing now, excluding prefetched records",
         ("group",),
         lambda g: [((each.group,), each.busy) for each in g.groups.members],
+    ),
+    Gauge(
+        "holdfast.group.paused",
+        "s",
+        "Time for which a group has been paused; a group that is not paused has no series",
+        ("group",),
+        lambda g: [((group,), seconds) for group, seconds in g.groups.pauses],
     ),
     _of_lags(
         "holdfast.group.lag",

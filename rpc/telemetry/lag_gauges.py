@@ -109,7 +109,15 @@ class LagGauges:
             dead,
             max(0, len(names) - len(listed)),
             dead_left_out,
+            tuple(islice(self._pauses(lags, [*self._behind, *listed]), self._max_series)),
         )
+
+    def _pauses(self, lags: LagReader, names: Sequence[str]) -> Iterator[tuple[str, float]]:
+        """Yield the paused groups from their rows, because a group without members is not in memory."""
+        now_us = self._stamp_us()
+        for name in dict.fromkeys(names):
+            if since_us := lags.paused_at_us(name):
+                yield name, max(0, now_us - since_us) / 1e6
 
     def _lags(
         self,

@@ -69,6 +69,7 @@ async def state_of(bus: holdfast.Client):
     return {
         "topics": await bus.topics(),
         "groups": {it.name: (it.definition, await bus.group_position(it.name)) for it in await bus.groups()},
+        "pauses": [it.name for it in await bus.groups() if it.paused_at],
         "routes": [
             (it.name, it.topics, it.patterns, it.exclude, it.to, it.where, it.new_key, it.dead_letter)
             for it in await bus.routes()

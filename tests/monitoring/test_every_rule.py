@@ -64,6 +64,7 @@ GROUP, PARTITION = '{group="g"}', '{group="g",topic="t",partition="0"}'
 OVERDUE, MEMBERS = f"group_overdue_seconds{PARTITION}", f"group_members{GROUP}"
 STUCK, RUNNING, LAG = (f"group_{name}{PARTITION}" for name in ("stuck", "running", "lag"))
 ACKS, AGE = f"settle_acks_total{GROUP}", f"group_lag_seconds{PARTITION}"
+PAUSED = f"group_paused_seconds{GROUP}"
 BUCKET = 'publish_duration_seconds_bucket{{le="{}"}}'.format
 UNNAMED, SHOP, REPORTS, OWN_UNNAMED, OWN_SHOP, OWN_REPORTS = (
     f'outbox_{metric}_seconds{{table="o"{database}}}'
@@ -119,6 +120,13 @@ INCIDENTS = {
         {STUCK: lambda now: now < ELECTION, RUNNING: 2, AGE: 1, MEMBERS: 1}, WORKS, minutes=-5, until=ELECTION
     ),
     "GroupLate": Situation({OVERDUE: age, MEMBERS: 1}, WORKS),
+    "GroupPaused": Situation({PAUSED: during(90_000, None)}),
+    "RetentionHalfUsed, in a paused group": Situation(
+        {PAUSED: 600, 'retention_used{kind="group",reader="g",topic="t"}': during(0.6, None)}
+    ),
+    "RecordsLostToRetention, in a paused group": Situation(
+        {PAUSED: 600}, {'retention_unhandled_total{group="g",topic="t"}': once}, minutes=5
+    ),
     "TimersOverdue": Situation({'timers_overdue_seconds{topic="t"}': age}),
     "DelayedNearlyFull": Situation({'timers_waiting{topic="t"}': during(900_000)}),
     "LimitNearlyReached": Situation({'limit_used{limit="topics"}': during(0.9)}),
@@ -155,6 +163,9 @@ INCIDENTS = {
 HEALTHY = {
     "a paused named replay of old records": Situation(
         {'group_overdue_seconds{group="_replay/g/fix/7",topic="t",partition="0"}': during(86_400)}
+    ),
+    "a group with a parked record and a named replay is paused for 23 hours": Situation(
+        {PAUSED: 23 * 3600, STUCK: 1, MEMBERS: 0, 'named_replay_waiting{replay="r",group="g"}': 1}
     ),
     "an election": Situation(),
     "a polled group works off a backlog": Situation({OVERDUE: 200, MEMBERS: 0}, WORKS),

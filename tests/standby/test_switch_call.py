@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from holdfast import GroupDefinition
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.network import address_of, peer_address_of
 from holdfast.chaos.sim.services import Front
@@ -184,3 +185,18 @@ def test_a_standby_can_be_added_while_the_last_founder_is_starting():
     with closing(Front(cluster)) as front:
         call(front, work)
     assert cluster.configuration.is_standby("n4")
+
+
+def test_a_group_stays_paused_in_the_other_site(front):
+    async def work(bus):
+        await bus.create_topic("t")
+        await bus.create_group("g", GroupDefinition(topics="t"))
+        await bus.publish("t", b"1")
+        since = (await bus.pause_group("g")).paused_at
+        await bus.switch_site("west")
+        assert (await bus.group("g")).paused_at == since
+        assert not await bus.receive("g", wait=2)
+        await bus.resume_group("g")
+        assert await bus.receive("g", wait=2)
+
+    call(front, work)

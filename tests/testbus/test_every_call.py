@@ -62,6 +62,7 @@ async def groups(test, bus):
     await bus.seek_group("g", None, await bus.group_position("g"))
     assert await bus.lag("g")
     assert (await bus.pause_group("g")).paused_at
+    assert await bus.records_in_flight("g") == 0
     assert not (await bus.resume_group("g")).paused_at
     async with bus.join("g") as member:
         assert (await anext(aiter(member))).value == b"0"

@@ -104,7 +104,8 @@ def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, n
     waiting = {offset for offset, each in records.items() if each.status == WAITING}
     running = {offset: each.held for offset, each in records.items() if each.status == RUNNING}
     count = len(running) or int(runs_settled_record)
-    if (lag.is_ordered and lag.first in waiting) or (group and _is_held_back(group, lag.topic, now)):
+    is_held_back = lag.is_paused or (group and _is_held_back(group, lag.topic, now))
+    if is_held_back or (lag.is_ordered and lag.first in waiting):
         return Assessment(records, count)
 
     def age_except(offsets: set[int]) -> float:
@@ -156,6 +157,9 @@ def _waited_for_mark_us(row: RetryRow, now_us: int) -> int:
 
 def _of_failed(row: RetryRow, lag: FlowLag, now_us: int) -> RecordStatus:
     """Return the status of a failed record that no member has begun again."""
+    if lag.is_paused and row.due_us != NEVER_US:
+        # The record cannot succeed during the pause, so its age and its failures prove nothing.
+        return WAITING if row.is_postponed else RETRYING
     if _keeps_failing(row, lag, now_us):
         return STUCK
     if row.is_postponed:

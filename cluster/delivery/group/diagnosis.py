@@ -86,7 +86,7 @@ def diagnose(
         looked += each.looked
         if looked >= MOST_ROWS:
             break
-    found = _find_bottleneck(reader, name, group, lags, now)
+    found = _find_bottleneck(reader, name, group, lags, now, lag_reader.paused_at_us(name))
     found.stuck = sum(each.stuck for each in assessed.values())
     found.overdue_seconds = max((each.overdue_seconds for each in assessed.values()), default=0.0)
     if found.stuck and looked < MOST_ROWS:
@@ -118,16 +118,23 @@ def _blame_stuck(
 
 
 def _find_bottleneck(
-    reader: Reader, name: str, group: LiveGroup | None, partition_lags: list[FlowLag], now: float
+    reader: Reader,
+    name: str,
+    group: LiveGroup | None,
+    partition_lags: list[FlowLag],
+    now: float,
+    paused_at_us: int,
 ) -> groups_pb2.Diagnosis:
     lags = {each.key: each.records for each in partition_lags}
     found = groups_pb2.Diagnosis(bottleneck=groups_pb2.BOTTLENECK_NONE, lag=sum(lags.values()))
+    if paused_at_us:
+        found.bottleneck, found.paused_at_us = groups_pb2.BOTTLENECK_PAUSED, paused_at_us
     rows = islice(retries.scan_group(reader, name), MOST_ROWS)
     found.suspects = min(sum(row.state == retries.State.SUSPECT for *_, row in rows), found.lag)
     members = [] if group is None else [it for it in group.state.members.sessions.values() if it.welcomed]
     if group is None or not members:
         found.waiting = found.lag
-        if found.lag:
+        if found.lag and not paused_at_us:
             found.bottleneck = groups_pb2.BOTTLENECK_NO_MEMBERS
         return found
     work = group.workload
@@ -143,6 +150,8 @@ def _find_bottleneck(
     if group.state.owned or _are_busy(found):
         prefetched = sum(max(0, it.holder.in_flight - it.holder.concurrency) for it in members)
     found.waiting = max(found.lag - work.in_flight + prefetched, 0)
+    if paused_at_us:
+        return found
     waiting = {
         each.key: lags.get(each.key, 0) - (each.leased if prefetched else _held(each))
         for each in group.state.partitions

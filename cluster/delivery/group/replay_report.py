@@ -44,7 +44,9 @@ def describe_replay(
         found.outcomes.unsettled = sum(window.unsettled for window in row.windows)
     reasons = _reasons(reader, replay, found, progress) + _shortfalls(found, counts.filter_errors.count)
     group = None if live is None else live.groups.get(replay.hidden_group)
-    if live is not None and group is not None and found.state == pb.REPLAY_STATE_RUNNING and found.members:
+    if progress.remaining and stored(groups.read(reader, replay.group) or groups.GroupRow()).paused_at_us:
+        reasons.insert(0, f"group {replay.group} is paused (holdfast group resume {replay.group})")
+    elif live is not None and group is not None and found.state == pb.REPLAY_STATE_RUNNING and found.members:
         if unread := _unread_topics(group.state):
             reasons.append(f"no handler with on_replay= reads {', '.join(unread[:_SHOWN_TOPICS])}")
         if group.sending.limits.is_used_up(live.now) or group.state.partitions.limits.waiting:

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.delivery.log.retention_use import RetentionUse, read_use
 from holdfast.cluster.group_definition import Definition, Ordering
-from holdfast.cluster.names import HIDDEN_PREFIX
+from holdfast.cluster.names import HIDDEN_PREFIX, live_group
 from holdfast.cluster.state.group_positions import reading_rules
-from holdfast.cluster.state.group_view import unknown_group
+from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.retry_view import is_removed
 from holdfast.storage import acks, archive, bits, flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.partitions import PartitionState
@@ -51,6 +51,7 @@ class FlowLag(NamedTuple):
     first: int = 0  # This is the floor, or the first record that retention has kept if that is higher.
     is_ordered: bool = False  # If true, the group is ordered by partition.
     max_attempts: int = 0  # This is the limit of the group's retry policy, or 0 if there is none.
+    is_paused: bool = False  # If true, the records wait for the group's resume.
 
 
 class LagReader:
@@ -59,6 +60,7 @@ class LagReader:
     def __init__(self, reader: Reader) -> None:
         self._reader = archive.without_fetches(reader)
         self._topics: dict[int, TopicRow | None] = {}
+        self._pauses: dict[str, int] = {}
         self._all: list[TopicRow] | None = None
         self._matching: dict[tuple[str, ...], list[TopicRow]] = {}
 
@@ -103,6 +105,13 @@ class LagReader:
                 assert definition is not None
                 floor = start_of(self._reader, definition, topic, key[1], late=late)
             yield self._flow(name, topic, key, state, floor, definition or _WITHOUT_DEFINITION)
+
+    def paused_at_us(self, name: str) -> int:
+        """Return when a group was paused, or 0. A named replay's group has the pause of its live group."""
+        if name not in self._pauses:
+            row = groups.read(self._reader, live_group(name))
+            self._pauses[name] = 0 if row is None else stored(row).paused_at_us
+        return self._pauses[name]
 
     def retries(self, lag: FlowLag) -> Iterator[tuple[int, RetryRow]]:
         """Yield the offsets and rows of a partition's records that wait for another attempt or are parked."""
@@ -206,6 +215,7 @@ class LagReader:
             first,
             definition.ordering == Ordering.PARTITION,
             definition.max_attempts,
+            records > 0 and self.paused_at_us(group) > 0,
         )
 
     def _retries(

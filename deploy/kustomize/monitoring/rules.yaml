@@ -242,7 +242,7 @@ spec:
           labels: {severity: critical}
           annotations:
             summary: 'Publishes to {{ $labels.topic }} are refused because group {{ $labels.group }} is too far behind'
-            description: 'The group has reached its backlog limit. Fix or add workers, or raise the limit.'
+            description: 'The group has reached its backlog limit. If it is paused, resume it. Otherwise fix or add workers, or raise the limit.'
             runbook_url: docs/operate/on-call.md#holdfastbacklogfull
 
         # The alerts about lag use this age, which leaves out running jobs, planned retries, pauses and rate limits.
@@ -301,6 +301,7 @@ spec:
         - alert: HoldfastKeyStuck
           expr: >-
             max by (namespace, group, topic) (max_over_time(holdfast_group_stuck[1m]) or holdfast_group_stuck) > 0
+            unless on (namespace, group) holdfast_group_paused_seconds
             unless on (namespace, group) ALERTS{alertname="HoldfastGroupWithoutMembers", alertstate="firing"}
             or max by (namespace, group, topic) (holdfast:held_alerts{alertname="HoldfastKeyStuck"})
           for: 3m
@@ -323,6 +324,17 @@ spec:
             summary: 'Group {{ $labels.group }} is {{ with $value }}{{ . | humanizeDuration }} {{ end }}behind in topic {{ $labels.topic }}'
             description: 'To see what its records wait for, and whether more workers would help, run: holdfast group describe {{ $labels.group }}'
             runbook_url: docs/operate/on-call.md#holdfastgrouplate
+
+        # A paused group raises no alert about lag or stuck keys, so this alert finds a forgotten pause.
+        - alert: HoldfastGroupPaused
+          expr: >-
+            max by (namespace, group) (holdfast_group_paused_seconds{group!~"_replay/.*"}) > 86400
+            or max by (namespace, group) (holdfast:held_alerts{alertname="HoldfastGroupPaused"})
+          labels: {severity: warning}
+          annotations:
+            summary: 'Group {{ $labels.group }} has been paused for {{ with $value }}{{ . | humanizeDuration }}{{ else }}over a day{{ end }}'
+            description: 'A pause never ends by itself. If its reason is gone, run: holdfast group resume {{ $labels.group }}'
+            runbook_url: docs/operate/on-call.md#holdfastgrouppaused
 
         - alert: HoldfastTimersOverdue
           expr: >-
@@ -410,7 +422,7 @@ spec:
           labels: {severity: critical}
           annotations:
             summary: 'Retention removed records of {{ $labels.topic }} that group {{ $labels.group }} had not handled'
-            description: 'Raise the retention of the topic or add workers. Delete the group if nobody uses it.'
+            description: 'Raise the retention of the topic. Resume the group if it is paused, and otherwise add workers. Delete the group if nobody uses it.'
             runbook_url: docs/operate/on-call.md#holdfastrecordslosttoretention
 
         - alert: HoldfastDeadLettersWait
@@ -563,6 +575,7 @@ spec:
         - alert: HoldfastReplayWaits
           expr: >-
             max by (namespace, replay, group) (holdfast_named_replay_waiting) == 1
+            unless on (namespace, group) holdfast_group_paused_seconds
             or max by (namespace, replay, group) (holdfast:held_alerts{alertname="HoldfastReplayWaits"})
           for: 5m
           labels: {severity: warning}

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.output.printing import attributes, quoting
 from holdfast.cli.output.results import Result
+from holdfast.text import shell
+from holdfast.text.pauses import paused_since
 
 if TYPE_CHECKING:
     from holdfast.operations.findings import Finding
@@ -30,13 +32,21 @@ def doctor(session: Session) -> Result:
     """
     from holdfast.operations.checkup import check_up
 
-    found = session.call(
+    checkup = session.call(
         lambda bus: check_up(bus, limit=_MAX_OF_A_KIND, whole=True, timeout=session.timeout)
-    ).findings
+    )
+    found, pauses = checkup.findings, checkup.recent_pauses
     worst = found[0].level if found else "good"
-    facts = {"status": _LABELS.get(worst, "ok"), "findings": list(map(_as_dict, found))}
+    facts: dict[str, object] = {"status": _LABELS.get(worst, "ok"), "findings": list(map(_as_dict, found))}
     text = map(_describe, found) if found else "nothing needs a person now"
-    return Result(facts, text, exit_code=_EXIT_STATUS[worst])
+    if pauses:
+        facts["recent_pauses"] = [{"group": name, "paused_at": since} for name, since in pauses]
+    notes = [
+        f"note: group {name} has been {paused_since(since)}; "
+        f"to resume it: {shell.command('group resume', name)}"
+        for name, since in pauses
+    ]
+    return Result(facts, text, notes, exit_code=_EXIT_STATUS[worst])
 
 
 def _as_dict(finding: Finding) -> dict[str, object]:

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from holdfast.cli.commands import group_lag, group_records, group_replay, group_resolve
+from holdfast.cli.commands import group_lag, group_pause, group_records, group_replay, group_resolve
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm, counting
 from holdfast.cli.framework.options import Group, Yes
 from holdfast.cli.framework.setting_options import naming_options, parse_options, setting_options
 from holdfast.cli.framework.times import parsing
-from holdfast.cli.output.printing import note, say
+from holdfast.cli.output.printing import note, say, shown_second
 from holdfast.cli.output.results import Result, Table, wants_json
 from holdfast.common.group_position import is_group_position
 from holdfast.errors import FailedPreconditionError, PermissionDeniedError, UnavailableError
@@ -57,7 +57,11 @@ def list_groups(
     columns = ["GROUP", "READS", "SEMANTICS", "ORDERING", "ATTEMPTS", "DEAD LETTERS"]
     rows = [[*list_row(group), *(behind.get(group.name, none) if lag else ())] for group in groups]
     empty = "no groups yet; create one: holdfast group create NAME --topic TOPIC"
-    table = Table([*columns, *(("LAG", "BEHIND") if lag else ())], rows, empty)
+    columns += ["LAG", "BEHIND"] if lag else []
+    if any(group.paused_at for group in groups):
+        columns.append("PAUSED SINCE")
+        rows = [[*row, shown_second(group.paused_at) or ""] for row, group in zip(rows, groups, strict=True)]
+    table = Table(columns, rows, empty)
     return Result({"groups": [as_dict(group) | more[group.name] for group in groups]}, table)
 
 
@@ -160,7 +164,10 @@ def delete(session: Session, name: Group, yes: Yes = False) -> Result:
     async def work(bus: Client) -> GroupPosition | None:
         former = await before_deletion(bus, name)
         note(former.advice)
+        was_paused = (await bus.group(name, timeout=session.timeout)).paused_at is not None
         await bus.delete_group(name, timeout=session.timeout)
+        if was_paused:
+            note("warning: the pause is deleted too, so a worker that creates the group again gets records")
         return former.position
 
     what, count = (
@@ -174,6 +181,8 @@ def delete(session: Session, name: Group, yes: Yes = False) -> Result:
     )
 
 
+app.command("pause")(group_pause.pause)
+app.command("resume")(group_pause.resume)
 app.command("seek")(group_records.seek)
 app.command("retries")(group_records.retries)
 app.command("retry")(group_resolve.retry)

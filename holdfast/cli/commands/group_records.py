@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from holdfast.cli.commands.group_pause import note_pause
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import Group, GroupTopics, Limit, Replay, TimeBasis, Yes, record_place
@@ -169,6 +170,8 @@ def restore(
     if everything and not count and not discard:
         instead = shell.command("group retry", name, all=True, replay=replay)
         note(f"no record is parked; to deliver the records that wait for a retry now: {instead}")
+    if count and not discard:
+        session.call(lambda bus: note_pause(bus, name, session.timeout))
     if count < len(set(places)):
         instead = shell.command("group discard" if discard else "group retry", name, "PLACE", replay=replay)
         note(

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from holdfast.cli.commands.group_pause import note_pause
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import confirm
 from holdfast.cli.framework.options import (
@@ -49,6 +50,7 @@ def retry(
     held_by = session.call(
         lambda bus: bus.retry_record(name, at, replay=replay, timeout=session.timeout)
     ).held_by
+    session.call(lambda bus: note_pause(bus, name, session.timeout))
     return _result(place, "is already delivered" if held_by else "is due now", held_by)
 
 
@@ -75,6 +77,7 @@ def discard(session: Session, name: Group, place: Record, replay: Replay = None,
 async def _retry_all(bus: Client, name: str, replay: str | None, timeout: float | None) -> Result:
     records = await bus.retries(name, replay=replay, timeout=timeout)
     done = await bus.resolve_records(name, records, "retry", replay=replay, timeout=timeout)
+    await note_pause(bus, name, timeout)
     held = sum(each.held_by is not None for each in done)
     due = len(done) - held
     return Result(

@@ -18,6 +18,7 @@ from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.units import Seconds
 from holdfast.settings.wording import retry_policy_in_words
 from holdfast.text.durations import human_duration
+from holdfast.text.pauses import paused_since
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, preview, readable
 from holdfast.text.redeliveries import NOT_ALL_FAILED, cause_in_words
@@ -28,6 +29,8 @@ def as_dict(group: GroupInfo) -> dict[str, Any]:
     """Return the JSON form of a group, with its members and partitions if it has any."""
     found = attributes(group, "name implicit generation created_at")
     found["definition"] = None if group.definition is None else _definition(group.definition)
+    if group.paused_at is not None:
+        found["paused_at"] = group.paused_at
     if group.last_filter_error_at is not None:
         found |= attributes(group, "filter_errors last_filter_error last_filter_error_at")
     if group.last_missed_at is not None:
@@ -90,6 +93,8 @@ def _describe(
         yield quoting(diagnosis.in_words(group.definition), *quotes_of(diagnosis))
         if diagnosis.retention_used:
             yield f"warning: {diagnosis.retention_in_words()}"
+    elif group.paused_at is not None:
+        yield f"{paused_since(group.paused_at)}; to resume it: {command('group resume', group.name)}"
     if group.last_filter_error_at is not None:
         yield Verbatim(f"{group.filter_errors_in_words} ({shown_time(group.last_filter_error_at)})")
     if group.missed:

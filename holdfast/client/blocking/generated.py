@@ -886,16 +886,26 @@ class BlockingCalls:
         """
         return self._inner.run(self._client.lag(group, linearizable=linearizable, timeout=timeout))
 
-    def pause_group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
+    def pause_group(self, name: str, *, wait: bool = False, timeout: Duration | None = None) -> GroupInfo:
         """Stop the deliveries of a group and of its named replay, until ``resume_group`` is called.
 
-        Running calls finish, and their outcomes count. Pausing a paused group changes nothing.
+        Running calls finish, and their outcomes count. Retention and backlog limits still apply. Pausing a
+        paused group changes nothing.
+
+        ::
+
+            await bus.pause_group("billing", wait=True, timeout=300)
+
+        Args:
+            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait.
 
         Raises:
             UnknownGroupError: the group does not exist.
-            FailedPreconditionError: the cluster is below feature level 10.
+            FailedPreconditionError: the cluster is below feature level 10, the group has no definition, or
+                somebody resumed the group during the wait.
+            DeadlineExceededError: records are still in flight after ``timeout``. The group stays paused.
         """
-        return self._inner.run(self._client.pause_group(name, timeout=timeout))
+        return self._inner.run(self._client.pause_group(name, wait=wait, timeout=timeout))
 
     def pause_replay(self, name: str, *, timeout: Duration | None = None) -> ReplayInfo:
         """Pause a named replay. Running calls finish, and workers release their prefetched records.
@@ -1020,6 +1030,19 @@ class BlockingCalls:
                 timeout=timeout,
             )
         )
+
+    def records_in_flight(self, group: str, *, timeout: Duration | None = None) -> int | None:
+        """Count the records that workers hold for a group and its named replay, running or prefetched.
+
+        At-most-once records do not count, because they are settled before their delivery.
+
+        Returns:
+            The number, or None while the leader cannot tell, as just after an election.
+
+        Raises:
+            UnknownGroupError: the group does not exist.
+        """
+        return self._inner.run(self._client.records_in_flight(group, timeout=timeout))
 
     def redrive_dead_letters(
         self,
@@ -1318,7 +1341,8 @@ class BlockingCalls:
         """Let a paused group continue. All retries that became due during the pause are due at once.
 
         Raises:
-            HoldfastError: the errors of ``pause_group``.
+            UnknownGroupError: the group does not exist.
+            FailedPreconditionError: the cluster is below feature level 10, or the group has no definition.
         """
         return self._inner.run(self._client.resume_group(name, timeout=timeout))
 

@@ -180,27 +180,6 @@ class GroupCalls(Calls):
             logger.warning("group %s: %s", name, missed_in_words(group.missed))
         return from_group(group)
 
-    async def pause_group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
-        """Stop the deliveries of a group and of its named replay, until ``resume_group`` is called.
-
-        Running calls finish, and their outcomes count. Pausing a paused group changes nothing.
-
-        Raises:
-            UnknownGroupError: the group does not exist.
-            FailedPreconditionError: the cluster is below feature level 10.
-        """
-        request = groups_pb2.PauseGroupRequest(name=name, paused=True)
-        return from_group(await self._connected.call(Groups.PauseGroup, request, timeout))
-
-    async def resume_group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
-        """Let a paused group continue. All retries that became due during the pause are due at once.
-
-        Raises:
-            HoldfastError: the errors of ``pause_group``.
-        """
-        request = groups_pb2.PauseGroupRequest(name=name, paused=False)
-        return from_group(await self._connected.call(Groups.PauseGroup, request, timeout))
-
     async def delete_group(self, name: str, *, timeout: Duration | None = None) -> None:
         """Delete a group with its definition and positions; records stay in their topics.
 

@@ -20,6 +20,8 @@ _NOT_KEPT, _TOO_LARGE = "(not kept)", "(too large to keep)"
 
 def values_of(change: Change, kind: str, action: str) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the differing values before and after a change; of a lone state, those that are no defaults."""
+    if action in ("pause group", "resume group") and change.HasField("before"):
+        return {"paused": change.before.paused}, {"paused": change.after.paused}
     is_lone = change.HasField("before") != change.HasField("after")
     before, after = (
         _values(getattr(change, side), kind, skip_defaults=is_lone) if change.HasField(side) else {}
@@ -60,6 +62,7 @@ def _values(state: ChangedState, kind: str, *, skip_defaults: bool) -> dict[str,
         values = {"partitions": state.topic.partitions} | values
     elif state.HasField("group"):
         values = _settings(GROUP_SETTINGS.values(), from_definition(state.group), skip_defaults)
+        values |= {"paused": True} if state.paused else {}
     else:
         values = {name: it or None for name, it in _plain(state, kind).items() if it or not skip_defaults}
         values |= {"paused": state.paused} if "paused" in values else {}

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Literal, TypeAlias
 
 from holdfast.client.model.groups import GroupDefinition
+from holdfast.client.model.times import moment
+from holdfast.text.pauses import paused_since
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
 from holdfast.text.rounding import duration
@@ -25,6 +28,7 @@ Bottleneck: TypeAlias = Literal[
     "resting",
     "delivery",
     "failing",
+    "paused",
     "unknown",
 ]
 RecordStatus: TypeAlias = Literal["running", "waiting", "retrying", "stuck"]
@@ -49,6 +53,7 @@ class GroupDiagnosis:
             * "resting": the members are paused, or a breaker is open.
             * "delivery": records are in transit. If this lasts, the brokers or the network are too slow.
             * "failing": most of the latest calls have failed.
+            * "paused": the group has been paused since ``paused_at``, whether or not records wait.
             * "unknown": the broker is of a later release.
         lag: the number of unsettled records.
         waiting: the unsettled records that no handler is working on, including prefetched ones.
@@ -93,6 +98,7 @@ class GroupDiagnosis:
     overdue_seconds: float | None = None
     status: RecordStatus | None = None
     retention_used: tuple[tuple[str, float], ...] = ()
+    paused_at: datetime | None = None
 
     @property
     def more_workers_help(self) -> bool:
@@ -105,6 +111,9 @@ class GroupDiagnosis:
         Args:
             definition: the group's definition, to distinguish tenants from keys.
         """
+        if self.paused_at is not None:
+            wait = f"{counted(self.waiting, 'record')} {'waits' if self.waiting == 1 else 'wait'}"
+            return f"{paused_since(self.paused_at)}; {wait} for `{command('group resume', self.group)}`"
         has_failed = self.bottleneck == "resting" and (self.error or self.open_breakers)
         suspects = f"; {self.suspects_in_words()}" if self.suspects else ""
         if self.failing_share or self.bottleneck == "failing" or has_failed:
@@ -147,6 +156,7 @@ _BOTTLENECKS: dict[int, Bottleneck] = {
     groups_pb2.BOTTLENECK_DELIVERY: "delivery",
     groups_pb2.BOTTLENECK_FAILING: "failing",
     groups_pb2.BOTTLENECK_RATE_LIMIT: "rate limit",
+    groups_pb2.BOTTLENECK_PAUSED: "paused",
 }
 RECORD_STATUSES: dict[int, RecordStatus] = {
     groups_pb2.RECORD_STATUS_RUNNING: "running",
@@ -181,6 +191,7 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
         overdue_seconds=message.overdue_seconds if message.HasField("overdue_seconds") else None,
         status=RECORD_STATUSES.get(message.status),
         retention_used=tuple(sorted(message.retention_used.items(), key=lambda it: (-it[1], it[0]))),
+        paused_at=moment(message.paused_at_us) if message.paused_at_us else None,
     )
 
 

@@ -97,6 +97,7 @@ class GroupSummary:
         lag, lag_seconds: records that are not settled, and the age of the oldest.
         retrying: records that wait for a retry, including the ``parked`` records.
         dead_letter: its dead-letter topic, if it has one that the caller may see.
+        paused_at: when the group was paused, or None if it is not paused.
     """
 
     name: str
@@ -108,6 +109,7 @@ class GroupSummary:
     parked: int
     settled_per_second: float
     dead_letter: str = ""
+    paused_at: datetime | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -246,6 +248,7 @@ def from_summary(answer: pb.GetSummaryResponse) -> Summary:
             it.parked,
             it.settled_per_second,
             it.dead_letter_topic,
+            moment(it.paused_at_us) if it.paused_at_us else None,
         )
         for it in answer.groups
     ]

@@ -161,6 +161,10 @@ def _sought_group(change: Change, name: str, _: object) -> Undo:
     return Undo((command("group seek", name, to=former.position, **chosen),))
 
 
+def _paused_group(change: Change, name: str, _: object) -> Undo:
+    return Undo((command("group pause" if change.before.paused else "group resume", name),))
+
+
 def _deleted_group(change: Change, name: str, _: object) -> Undo:
     former = change.before
     _check_kept(former)
@@ -174,6 +178,8 @@ def _deleted_group(change: Change, name: str, _: object) -> Undo:
     old, start = from_definition(former.group), GROUP_SETTINGS["start"]
     _check_spelling({each: it for each in GROUP_SETTINGS.values() if (it := each.value_in(old))})
     commands = [group_creation(name, replace(old, time_basis=None), former.position)]
+    if former.paused:
+        commands.append(command("group pause", name))
     if start.value_in(old) != start.default:
         commands.append(
             command("group update", name, start=start.format(old.start), time_basis=old.time_basis)
@@ -263,6 +269,7 @@ _WRITERS: Mapping[str, Callable[[Change, str, Mapping[str, Any]], Undo]] = {
     **dict.fromkeys(("set schema", "delete schema"), _schema),
     "define group": _defined_group,
     "seek group": _sought_group,
+    **dict.fromkeys(("pause group", "resume group"), _paused_group),
     "delete group": _deleted_group,
     "set route": _set_route,
     "seek route": _sought_route,

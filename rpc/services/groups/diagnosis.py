@@ -1,8 +1,9 @@
-"""Serves DiagnoseGroup, which says what holds a group up."""
+"""Serves the calls that say what holds a group up, and what its workers hold."""
 
 from __future__ import annotations
 
 from holdfast.cluster.delivery.group.diagnosis import diagnose
+from holdfast.cluster.delivery.group.in_flight import count_in_flight
 from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
@@ -12,7 +13,7 @@ from holdfast.v1 import groups_pb2
 
 
 class GroupDiagnosisService(Service):
-    """Serves ``DiagnoseGroup``. The leader answers, because it knows which member works on what."""
+    """Serves ``DiagnoseGroup`` and ``GetInFlight``. Only the leader knows which member works on what."""
 
     @call("Groups/DiagnoseGroup", on_group("consume", "name"), leader=True)
     async def diagnose(
@@ -29,6 +30,22 @@ class GroupDiagnosisService(Service):
         return await read_with_lags(
             self._node, lambda: self._look(request.name), lambda _: [request.name], timeout
         )
+
+    @call("Groups/GetInFlight", on_group(None), leader=True)
+    async def get_in_flight(
+        self, request: groups_pb2.GetInFlightRequest, timeout: float
+    ) -> groups_pb2.InFlight:
+        """Count the records that a group's workers hold.
+
+        Raises:
+            UnknownGroupError: there is none of this name.
+        """
+        check_name(request.group, what="group", field="group")
+        await self._bridge.barrier(timeout)
+        live = self._node.groups.host().live
+        live.flush_acks(request.group)  # The count cannot be 0 before the acks are stored.
+        with self._store.read() as reader:
+            return count_in_flight(reader, request.group, live.groups)
 
     def _look(self, name: str) -> groups_pb2.Diagnosis:
         live = self._node.groups.host().live

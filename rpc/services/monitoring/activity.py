@@ -241,6 +241,7 @@ class ActivityService(Service):
                 lag_seconds=max(0, scanner.as_of_us - group.oldest_us) / 1_000_000 if group.lag else 0.0,
                 retrying=group.retrying,
                 parked=group.parked,
+                paused_at_us=group.paused_at_us,
                 dead_letter_topic=dead if dead and self._shows_topic(dead) else "",
                 settled_per_second=scanner.rate(name),
             )

@@ -21,7 +21,7 @@ from holdfast.rpc.services.monitoring.near_pause import near_pause
 from holdfast.rpc.services.monitoring.retention_risks import TopicReader
 from holdfast.storage import groups, members, partitions, topics
 from holdfast.storage.port import Reader, Store
-from holdfast.v1 import groups_pb2
+from holdfast.v1 import groups_pb2, log_pb2
 
 _T = TypeVar("_T")
 
@@ -54,6 +54,7 @@ class GroupCount(NamedTuple):
     retrying: int
     parked: int
     dead_letter_topic: str
+    paused_at_us: int = 0
 
 
 @dataclass(slots=True)
@@ -225,7 +226,7 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
                         scan.near_pauses.update((name, text) for text in texts if text)
                     for flow in flows:
                         scan.add_use(TopicReader("group", name, name), lags.retention_use(flow))
-                    _count_group(scan, flows, name, seats[name], about.definition.dead_letter_topic)
+                    _count_group(scan, flows, name, seats[name], about)
         if len(names) < _STEP:
             break
         after = names[-1]
@@ -240,7 +241,9 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
         yield
 
 
-def _count_group(scan: Scan[GroupCount], flows: list[FlowLag], name: str, seats: int, dead: str) -> None:
+def _count_group(
+    scan: Scan[GroupCount], flows: list[FlowLag], name: str, seats: int, about: log_pb2.GroupRow
+) -> None:
     scan.found[name] = GroupCount(
         tuple(dict.fromkeys(flow.topic for flow in flows)),
         seats,
@@ -248,7 +251,8 @@ def _count_group(scan: Scan[GroupCount], flows: list[FlowLag], name: str, seats:
         min((flow.oldest_append_us for flow in flows if flow.records), default=0),
         sum(flow.retrying for flow in flows),
         sum(flow.parked for flow in flows),
-        dead,
+        about.definition.dead_letter_topic,
+        about.paused_at_us,
     )
     scan.totals[name] = sum(flow.end - flow.records for flow in flows)
     scan.rows += 1 + sum(flow.looked for flow in flows)

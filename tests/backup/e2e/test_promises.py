@@ -229,3 +229,15 @@ async def test_a_deleted_topic_that_is_not_purged_yet_is_not_counted(tmp_path, m
     restored = restore(tmp_path / "backup", tmp_path / "new")
     assert point.records == restored.records == audit_records
     assert restored.partitions == len(point.partitions)
+
+
+async def test_a_restored_group_is_still_paused(bus, tmp_path):
+    await bus.create_group("g", holdfast.GroupDefinition(topics="t"))
+    since = (await bus.pause_group("g")).paused_at
+    await bus.backup(tmp_path / "backup")
+    restore(tmp_path / "backup", tmp_path / "restored")
+    async with running(tmp_path / "restored") as (_, restored):
+        assert (await restored.group("g")).paused_at == since
+        assert not await restored.receive("g", wait=0.2)
+        await restored.resume_group("g")
+        assert await restored.receive("g", wait=30)

@@ -50,6 +50,16 @@ async def a_group_without_workers(scene):
     await handle(bus)
 
 
+@row("long_pause", "GroupPaused")
+async def a_forgotten_pause(scene):
+    bus = await group(scene, 200, ordering="key")
+    await fail(bus)
+    await bus.pause_group("billing")
+    scene.skip(DAY + 60)
+    assert "paused since" in (yield).title
+    await handle(bus)
+
+
 @row("group_behind", "GroupStandsStill", minutes=3)
 async def a_topic_that_no_worker_reads(scene):
     bus = await scene.begin()

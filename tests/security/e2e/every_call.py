@@ -123,6 +123,7 @@ CALLS: dict[str, Call] = {
     "Groups/ListGroups": Call(groups_pb2.ListGroupsRequest(), free="everybody"),
     "Groups/SeekGroup": Call(groups_pb2.SeekGroupRequest(name="g", topic="in"), ("manage g",)),
     "Groups/PauseGroup": Call(groups_pb2.PauseGroupRequest(name="g"), ("manage g",)),
+    "Groups/GetInFlight": Call(groups_pb2.GetInFlightRequest(group="g"), ("consume g",)),
     "Groups/DeleteGroup": Call(groups_pb2.DeleteGroupRequest(name="none"), ("manage none",)),
     "Monitoring/GetActivity": Call(monitoring_pb2.GetActivityRequest(), free="known"),
     "Monitoring/ReportBackup": Call(monitoring_pb2.ReportBackupRequest(), ADMINISTER),

@@ -10,6 +10,7 @@ import holdfast
 from holdfast.cli.actions.worker_grants import plan_grants
 from holdfast.common.repartitioning import route_name
 from holdfast.errors import ConfigurationError, PermissionDeniedError
+from holdfast.operations.pauses import pause_warnings
 from holdfast.operations.repartition.start import start
 from holdfast.rpc.settings import make
 from tests.support.secure_clients import secured, secured_follower
@@ -157,3 +158,15 @@ async def test_positions_need_no_grants_beyond_those_of_their_calls(tmp_path, ca
         assert (await operator.start_replay("r", "g", start=position)).total == 1
         await operator.seek_group("g", None, position)
         assert sum(lag.records for lag in await cluster.admin.lag("g")) == 1
+
+
+async def test_manage_on_a_group_is_enough_to_pause_it_and_to_wait(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("orders")
+        await cluster.admin.create_group("g", holdfast.GroupDefinition(topics=["orders"]))
+        worker, keeper = await cluster.as_("worker", "consume *"), await cluster.as_("keeper", "manage g")
+        (warning,) = await pause_warnings(keeper, await keeper.pause_group("g", wait=True))
+        assert "were not checked" in warning
+        for change in (worker.resume_group, worker.pause_group):
+            with pytest.raises(PermissionDeniedError):
+                await change("g")

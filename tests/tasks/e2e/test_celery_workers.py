@@ -153,3 +153,28 @@ def test_a_worker_runs_with_the_grants_of_release_0_5_and_with_none_for_dead_let
                     admin.allow("narrow", action, f"celery.{name}")
             run_a_task("narrow")
             run_a_task("documented")
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("multiplier", [1, 4])
+def test_a_worker_of_a_paused_queue_runs_only_the_tasks_that_it_has_reserved(tmp_path, multiplier):
+    def count(kind):
+        return len(list(tmp_path.glob(f"{kind}-*")))
+
+    with LocalCluster(tmp_path / "brokers", size=1) as cluster:
+        (address,) = cluster.endpoints
+        with make_app(address, tmp_path) as app, holdfast.connect_sync(address) as bus:
+            for number in range(20):
+                app.tasks["note"].delay(number, "gate")
+            with worker(address, tmp_path, "--without-mingle", f"--prefetch-multiplier={multiplier}"):
+                eventually_sync(lambda: count("started") == 2)
+                reserved = app.control.inspect(timeout=60, limit=1).reserved
+                eventually_sync(lambda: sum(map(len, reserved().values())) == 2 * multiplier - 2)
+                bus.pause_group("celery.celery")
+                assert app.control.ping(timeout=60, limit=1)
+                (tmp_path / "gate").touch()
+                bus.pause_group("celery.celery", wait=True)
+                assert count("started") == count("done") == 2 * multiplier
+                assert waiting(bus, "celery.celery") == 20 - 2 * multiplier
+                bus.resume_group("celery.celery")
+                eventually_sync(lambda: count("done") == 20)

@@ -1,5 +1,7 @@
 """Runs the tasks of the Django project in ``shop/`` with a real worker."""
 
+import pytest
+
 from tests.support.waiting import eventually_sync
 from tests.tasks.e2e.conftest import running, waiting
 
@@ -48,3 +50,24 @@ def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path,
     }
     assert not (tmp_path / "made").exists()
     assert "Zen of Python" not in printed + capfd.readouterr().out
+
+
+@pytest.mark.release
+def test_a_paused_queue_waits_while_its_worker_serves_another(bus, endpoint):
+    def enqueue(queue, task, *arguments):
+        bus.publish(queue, {"id": "1", "task": f"shop.tasks.{task}", "args": arguments, "kwargs": {}})
+
+    def finished():
+        return [record.value for record in bus.replay("finished", start=start)]
+
+    bus.create_topic("finished", if_not_exists=True)
+    start = bus.cut()
+    with running(endpoint, "django", "holdfast_worker", DJANGO_SETTINGS_MODULE="shop.settings"):
+        eventually_sync(lambda: sum(bool(it.members) for it in bus.summary("tasks.").groups) == 2)
+        bus.pause_group("tasks.mail", wait=True)
+        enqueue("tasks.mail", "greet", "Ada")
+        enqueue("tasks.default", "add", 1, 2)
+        eventually_sync(lambda: not waiting(bus, "tasks.default"))
+        assert (finished(), bus.records_in_flight("tasks.mail")) == ([b"add: 3"], 0)
+        bus.resume_group("tasks.mail")
+        eventually_sync(lambda: finished() == [b"add: 3", b"greet: hello Ada"])

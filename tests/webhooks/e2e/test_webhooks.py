@@ -273,3 +273,17 @@ async def test_the_command_pushes_until_the_endpoint_is_gone(
     assert receiver.requests[0].headers["authorization"] == "Bearer hidden"
     assert "410 Gone; group crm keeps the unsent records" in done.stderr
     assert not any(word in done.stderr for word in ("hidden", "Unclosed"))
+
+
+async def test_a_paused_webhook_sends_neither_retries_nor_new_records(bus, receiver):
+    receiver.answers = [503]
+    bus.include(webhook(receiver.url))
+    await bus.publish("orders", "a", key="a")
+    await bus.settle()
+    await bus.pause_group("crm")
+    await bus.publish("orders", "b", key="b")
+    await bus.advance(600)
+    assert len(receiver.requests) == 1
+    await bus.resume_group("crm")
+    await bus.settle()
+    assert sorted(each.body for each in receiver.requests) == [b"a", b"a", b"b"]

@@ -1,0 +1,98 @@
+"""Pauses and resumes groups."""
+
+from __future__ import annotations
+
+import asyncio
+
+from holdfast.client.calls.base import Calls
+from holdfast.client.model.groups import GroupInfo, from_group
+from holdfast.client.model.inputs import to_text
+from holdfast.client.model.times import Duration, to_seconds
+from holdfast.errors import DeadlineExceededError, FailedPreconditionError
+from holdfast.text.pauses import in_flight_in_words
+from holdfast.v1 import groups_pb2
+from holdfast.v1.methods import Groups
+
+_POLL_S = 0.1
+#: Each poll gets at least this long, so that a timeout reports the records and not the last poll.
+_LAST_CALL_S = 1.0
+
+
+class PauseCalls(Calls):
+    """Gives ``Client`` the calls that pause and resume a group."""
+
+    async def pause_group(
+        self, name: str, *, wait: bool = False, timeout: Duration | None = None
+    ) -> GroupInfo:
+        """Stop the deliveries of a group and of its named replay, until ``resume_group`` is called.
+
+        Running calls finish, and their outcomes count. Retention and backlog limits still apply. Pausing a
+        paused group changes nothing.
+
+        ::
+
+            await bus.pause_group("billing", wait=True, timeout=300)
+
+        Args:
+            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait.
+
+        Raises:
+            UnknownGroupError: the group does not exist.
+            FailedPreconditionError: the cluster is below feature level 10, the group has no definition, or
+                somebody resumed the group during the wait.
+            DeadlineExceededError: records are still in flight after ``timeout``. The group stays paused.
+        """
+        deadline = asyncio.get_running_loop().time() + to_seconds(timeout, self.options.timeout)
+        request = groups_pb2.PauseGroupRequest(name=to_text(name, "name"), paused=True)
+        group = await self._connected.call(Groups.PauseGroup, request, timeout)
+        if wait:
+            await self._wait_for_calls(name, deadline)
+        return from_group(group)
+
+    async def resume_group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
+        """Let a paused group continue. All retries that became due during the pause are due at once.
+
+        Raises:
+            UnknownGroupError: the group does not exist.
+            FailedPreconditionError: the cluster is below feature level 10, or the group has no definition.
+        """
+        request = groups_pb2.PauseGroupRequest(name=to_text(name, "name"), paused=False)
+        return from_group(await self._connected.call(Groups.PauseGroup, request, timeout))
+
+    async def records_in_flight(self, group: str, *, timeout: Duration | None = None) -> int | None:
+        """Count the records that workers hold for a group and its named replay, running or prefetched.
+
+        At-most-once records do not count, because they are settled before their delivery.
+
+        Returns:
+            The number, or None while the leader cannot tell, as just after an election.
+
+        Raises:
+            UnknownGroupError: the group does not exist.
+        """
+        return _records(await self._get_in_flight(group, timeout))
+
+    async def _get_in_flight(self, group: str, timeout: Duration | None) -> groups_pb2.InFlight:
+        request = groups_pb2.GetInFlightRequest(group=to_text(group, "group"))
+        return await self._connected.call(Groups.GetInFlight, request, timeout)
+
+    async def _wait_for_calls(self, name: str, deadline: float) -> None:
+        now = asyncio.get_running_loop().time
+        while (found := await self._get_in_flight(name, max(deadline - now(), _LAST_CALL_S))).paused:
+            if (records := _records(found)) == 0:
+                return
+            if now() + _POLL_S >= deadline:
+                raise DeadlineExceededError(
+                    f"group {name!r} stays paused, but {in_flight_in_words(records)}; wait again, or stop "
+                    "the worker if its call hangs",
+                    metadata={"group": name},
+                )
+            await asyncio.sleep(_POLL_S)
+        raise FailedPreconditionError(
+            f"somebody has resumed group {name!r} during the wait; `holdfast changes` says who",
+            metadata={"group": name},
+        )
+
+
+def _records(found: groups_pb2.InFlight) -> int | None:
+    return found.records if found.HasField("records") else None

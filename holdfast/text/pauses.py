@@ -1,0 +1,22 @@
+"""Describes a group's pause in the same way for the client, the commands and the console."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from holdfast.text.sizes import counted
+from holdfast.text.time_text import epoch_us, format_time
+
+
+def paused_since(paused_at: datetime) -> str:
+    """Return the words "paused since" with a time."""
+    return f"paused since {format_time(epoch_us(paused_at.replace(microsecond=0)))}"
+
+
+def in_flight_in_words(records: int | None) -> str:
+    """Say how many records workers hold. None means that the leader cannot tell yet."""
+    if records is None:
+        return "records may still be in flight"
+    if records == 0:
+        return "no record is in flight"
+    return f"{counted(records, 'record')} {'is' if records == 1 else 'are'} still in flight"

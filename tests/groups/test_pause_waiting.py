@@ -1,0 +1,133 @@
+"""A wait for a pause ends only after the last call, also if the leader changes meanwhile."""
+
+import asyncio
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+
+from holdfast import GroupDefinition
+from holdfast.cluster.levels import LATEST
+from holdfast.errors import FailedPreconditionError
+from holdfast.testing import TestBus
+from tests.support.sim_stage import OPTIONS, Stage
+
+PATIENT = replace(OPTIONS, timeout=30.0)
+CALL_SECONDS = 8
+
+
+def play(story, level=LATEST, **options):
+    """Run ``story(stage, bus)`` with three records in the topic `t` of the group `g`."""
+    stage = Stage(level=level)
+    process = stage.program()
+
+    async def main():
+        async with process.client(PATIENT) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.create_group("g", GroupDefinition(topics="t", **options))
+            await bus.publish_many("t", [0, 1, 2], ["a", "b", "c"])
+            await story(stage, bus)
+
+    with closing(stage.front):
+        stage.run(main(), process, 200.0)
+
+
+def kill_leader(stage):
+    stage.sim.world.at(stage.sim.world.now, lambda: stage.sim.crash(stage.sim.leader().node_id), "kill")
+
+
+@pytest.mark.parametrize(
+    ("options", "is_replay"),
+    [({}, False), ({"ordering": "key"}, False), ({"semantics": "exactly_once"}, False), ({}, True)],
+    ids=["partition", "key", "exactly once", "replay"],
+)
+def test_a_wait_outlasts_a_call_whose_worker_is_slow_to_reach_a_new_leader(options, is_replay):
+    calls = []
+
+    async def handle(number: int):
+        calls.append(f"began {number}")
+        await asyncio.sleep(CALL_SECONDS)
+        calls.append(f"ended {number}")
+
+    async def work(process):
+        async with process.client(PATIENT) as bus:
+            bus.subscriber("t", group="g", concurrency=1, on_replay="run", **options)(handle)
+            await bus.run(signals=False)
+
+    async def story(stage, bus):
+        if is_replay:
+            await bus.seek_group("g", to="latest")
+            await bus.start_replay("r", "g", start="earliest")
+        worker = stage.program("worker")
+        working = worker.loop.create_task(work(worker))
+        await asyncio.sleep(2)
+        since = (await bus.pause_group("g")).paused_at
+        waiting = asyncio.create_task(bus.pause_group("g", wait=True))
+        await asyncio.sleep(1)
+        assert await bus.records_in_flight("g") == 1
+        worker.loop.stop_running()
+        kill_leader(stage)
+        await asyncio.sleep(0.1)
+        assert await bus.records_in_flight("g") is None
+        worker.loop.resume()
+        await waiting
+        assert calls == ["began 0", "ended 0"]
+        assert ((await bus.replay_info("r")).done if is_replay else (await bus.lag("g"))[0].floor) == 1
+        await asyncio.sleep(2)
+        assert ((await bus.group("g")).paused_at, len(calls), working.done()) == (since, 2, False)
+
+    play(story, **options)
+
+
+@pytest.mark.parametrize("ordering", ["partition", "key"])
+def test_a_wait_covers_a_caller_of_receive_under_a_new_leader(ordering):
+    async def story(stage, bus):
+        held = await bus.receive("g", 2, wait=5)
+        waiting = asyncio.create_task(bus.pause_group("g", wait=True))
+        kill_leader(stage)
+        await asyncio.sleep(CALL_SECONDS)
+        assert not waiting.done()
+        await bus.settle([each.token for each in held])
+        await asyncio.wait_for(waiting, 2)
+
+    play(story, ordering=ordering)
+
+
+def test_a_resume_fails_the_wait_and_stays_in_force():
+    async def story(_, bus):
+        assert await bus.receive("g", 1, wait=5)
+        waiting = asyncio.create_task(bus.pause_group("g", wait=True))
+        await asyncio.sleep(1)
+        await bus.resume_group("g")
+        with pytest.raises(FailedPreconditionError, match="somebody has resumed"):
+            await waiting
+        assert (await bus.group("g")).paused_at is None
+
+    play(story)
+
+
+def test_a_cluster_below_level_10_refuses_a_pause():
+    async def story(_, bus):
+        with pytest.raises(FailedPreconditionError, match="pausing a group needs feature level 10"):
+            await bus.pause_group("g")
+
+    play(story, level=9)
+
+
+async def test_a_test_bus_settles_while_a_retry_of_a_paused_group_is_due():
+    async with TestBus() as bus:
+
+        @bus.subscriber("t", group="g")
+        async def handle(number: int):
+            if len(bus.calls("g")) == 1:
+                raise ConnectionError
+
+        await bus.publish("t", 1)
+        await bus.settle()
+        await bus.pause_group("g", wait=True)
+        await bus.advance(120)
+        await bus.settle()
+        assert bus.attempts("g") == [1]
+        await bus.resume_group("g")
+        await bus.settle()
+        assert bus.attempts("g") == [1, 2]
