@@ -22,6 +22,8 @@ DONE = {
     "all-dead-letter": "The records are dead letters now.",
     "all-discard": "The records were discarded.",
     "all-held": "The records were settled, but workers hold some of them and may still handle those.",
+    "group-pause": "The group was paused.",
+    "group-resume": "The group was resumed.",
     "schedule-pause": "The schedule was paused.",
     "schedule-resume": "The schedule was resumed.",
     "schedule-run": "The schedule's record is due now.",

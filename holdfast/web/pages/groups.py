@@ -13,6 +13,7 @@ from holdfast.operations.checkup import explain_waits
 from holdfast.operations.findings import groups_at_risk
 from holdfast.operations.records import read_one
 from holdfast.settings.wording import options_in_words, retry_policy_in_words
+from holdfast.text.pauses import in_flight_in_words
 from holdfast.text.time_text import epoch_us
 from holdfast.web.pages import values
 from holdfast.web.pages.actions import finish
@@ -72,6 +73,7 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
     tables = tables_of(stuck if isinstance(stuck, list) else [], retries if isinstance(retries, list) else [])
     places = [row.place for table in tables for row in table.rows]
     previews = await read_previews(bus, places, info.definition.fair_by if info.definition else None)
+    in_flight = await attempt(bus.records_in_flight(name)) if info.paused_at else None
     names = {member.id: member.name or member.id for member in info.members}
     return page(
         request,
@@ -82,6 +84,7 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         lags=sorted(lags, key=lambda lag: (-round(lag.seconds), lag.topic, lag.partition)),
         owners={(it.topic, it.partition): names.get(it.owner, it.owner) for it in info.partitions},
         diagnosis=diagnosis,
+        in_flight=in_flight_in_words(None if isinstance(in_flight, HoldfastError) else in_flight),
         plots=[] if isinstance(activity, HoldfastError) else group_plots(activity.group_samples),
         stuck=stuck,
         retries=retries,

@@ -28,6 +28,7 @@ async def overview(request: Request, bus: Bus) -> Response:
         "overview.html",
         health=found.health,
         findings=found.findings,
+        pauses=found.recent_pauses,
         space=found.space,
         expiry=found.expiry,
         elections=found.activity.elections[::-1][:_ELECTIONS],

@@ -104,6 +104,25 @@ async def redrive(page):
     await expect(page.locator("main")).not_to_contain_text("Nothing has changed yet")
 
 
+async def pause_and_resume(page, bus):
+    await bus.change_topic("orders", retention="7d", backlog=["billing=100000"])
+    await go(page, "Groups")
+    await follow(page, "billing")
+    await follow(page, "Pause")
+    await shows(page, "Retention can remove waiting records of orders in", "will refuse publishers")
+    await press(page, "Pause the group")
+    await shows(page, "The group has been paused since", "no record is in flight")
+    await expect(page.locator("main")).not_to_contain_text("More workers")
+    await go(page, "Overview")
+    await shows(page, "Group billing has been paused since")
+    await expect(page.locator("main")).not_to_contain_text("has been stuck in billing")
+    await follow(page, "billing")
+    await follow(page, "Resume")
+    await press(page, "Resume the group")
+    await shows(page, "The group was resumed")
+    assert (await bus.group("billing")).paused_at is None
+
+
 async def the_tail_survives_the_leader(page, cluster, bus):
     await go(page, "Topics")
     await follow(page, "mail")
@@ -172,6 +191,7 @@ async def test_every_page_works_while_brokers_are_killed(tmp_path):
                 await publish_and_search(page)
                 await a_key_is_followed_across_topics(page, bus)
                 await one_click_finds_the_stuck_key(page)
+                await pause_and_resume(page, bus)
                 await redrive(page)
                 await the_tail_survives_the_leader(page, cluster, bus)
                 await the_other_pages_on_a_phone(page)
