@@ -201,3 +201,15 @@ def test_doctor_still_reports_a_parked_record_whose_restore_waits_for_the_resume
     assert "stuck" in findings(shop)
     assert "paused since" in shop.run("group restore billing --all").err
     assert findings(shop, 0) == {}
+
+
+def test_a_backlog_limit_applies_until_the_paused_workers_have_stopped(shop):
+    shop.bus.change_topic("orders", backlog=["billing=2m"])
+    start_worker(shop)
+    shop.run("group pause billing")
+    shop.publish("orders", 1)
+    shop.test.advance(180)
+    assert [(it.state, it.used > 1) for it in shop.bus.topic("orders").backlogs] == [("limits", True)]
+    shop.test.kill(*shop.test.members)
+    shop.test.advance(180)
+    assert [it.state for it in shop.bus.topic("orders").backlogs] == ["no members"]
