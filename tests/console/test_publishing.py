@@ -230,6 +230,13 @@ async def test_receive_names_a_query_value_that_is_not_valid_and_uses_the_others
     assert (len(got["records"]), got["ignored"]) == (2, ["format", "wait"])
 
 
+async def test_receive_says_that_the_group_is_paused(http, bus):
+    body = {"definition": {"topics": ["t"]}}
+    assert ok(await http.post("/v1/groups/g/receive", json=body)) == {"records": []}
+    await bus.pause_group("g")
+    assert ok(await http.post("/v1/groups/g/receive", json=body)) == {"records": [], "paused": True}
+
+
 async def test_a_form_takes_a_record_that_the_browser_makes_three_times_as_large(http, bus):
     value = "ë€ +%a€€" * 30_000
     await http.post("/topics/t/publish", data={"step": "publish", "value": value})

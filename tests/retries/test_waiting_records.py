@@ -119,3 +119,11 @@ def test_restore_all_leads_to_retry_all_if_nothing_is_parked(shop, replay):
 @pytest.mark.parametrize("selection", ["", "'orders[0]@0' --all", "'' --all"])
 def test_retry_needs_either_a_place_or_all(commands, selection):
     assert "name either one record" in commands(f"group retry billing {selection}", status=2).err
+
+
+def test_a_discard_names_the_group_that_may_still_handle_the_record(commands):
+    commands.bus.create_topic("mails", partitions=1)
+    commands.test.publish("mails", b"")
+    commands.bus.receive("postman", definition=GroupDefinition(topics="mails"))
+    done = commands("group discard postman mails[0]@0 --yes")
+    assert "group postman may still handle it" in done.out + done.err

@@ -51,7 +51,7 @@ def retry(
         lambda bus: bus.retry_record(name, at, replay=replay, timeout=session.timeout)
     ).held_by
     session.call(lambda bus: note_pause(bus, name, session.timeout))
-    return _result(place, "is already delivered" if held_by else "is due now", held_by)
+    return _result(name, place, "is already delivered" if held_by else "is due now", held_by)
 
 
 @command()
@@ -59,7 +59,7 @@ def dead_letter(session: Session, name: Group, place: Record, replay: Replay = N
     """Move a stuck record to the group's dead-letter topic."""
     at = record_place(place, "PLACE")
     done = session.call(lambda bus: bus.dead_letter_record(name, at, replay=replay, timeout=session.timeout))
-    return _result(place, "is a dead letter now", done.held_by)
+    return _result(name, place, "is a dead letter now", done.held_by)
 
 
 @command()
@@ -71,7 +71,7 @@ def discard(session: Session, name: Group, place: Record, replay: Replay = None,
     at = record_place(place, "PLACE")
     confirm(yes, f"this settles {place} unhandled", f"Settle {place} unhandled?", "nothing was settled")
     done = session.call(lambda bus: bus.discard_record(name, at, replay=replay, timeout=session.timeout))
-    return _result(place, "was discarded", done.held_by)
+    return _result(name, place, "was discarded", done.held_by)
 
 
 async def _retry_all(bus: Client, name: str, replay: str | None, timeout: float | None) -> Result:
@@ -87,8 +87,11 @@ async def _retry_all(bus: Client, name: str, replay: str | None, timeout: float 
     )
 
 
-def _result(place: str, outcome: str, held_by: str | None) -> Result:
-    held = f"worker {held_by} holds the record, and may still handle it; restart that worker if it hangs"
+def _result(group: str, place: str, outcome: str, held_by: str | None) -> Result:
+    held = (
+        f"worker {held_by} holds the record, so group {group} may still handle it; "
+        "restart that worker if it hangs"
+    )
     return Result(
         {"record": place, "held_by": held_by}, f"{place} {outcome}", Note(held) if held_by else None
     )
