@@ -10,7 +10,7 @@ import pytest
 from typer.main import get_command
 
 import holdfast
-from holdfast.cli.framework import session
+from holdfast.cli.framework import options, session
 from holdfast.cli.run import command_tree, run
 from holdfast.testing import TestBus
 
@@ -50,5 +50,8 @@ def _commands_built_once():
 
 @pytest.fixture
 def commands(capsys, monkeypatch):
+    # Typer's own runner, which other tests use, leaves the variables of its last command behind.
+    options.CONNECTS.set(False)
+    options.PINNED.set(None)
     with TestBus(holdfast.connect_sync("broker.invalid:7450", lazy=True)) as test:
         yield Commands(test, capsys, monkeypatch)
