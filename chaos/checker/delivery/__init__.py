@@ -42,7 +42,7 @@ def check(view: View, findings: Findings) -> None:
         order.check(view, group, findings)
         newest.check(view, group, findings)
         tenants.check(view, group, findings)
-        retries.check(group, known, findings)
+        retries.check(view, group, known, findings)
         blame.check(view, group, known, findings)
         at_rest.check(view, group, fates.did_nothing, known, findings)
         pauses.check(landed, group, known, findings)

@@ -7,19 +7,21 @@ from bisect import bisect_left
 from collections import defaultdict
 from itertools import pairwise
 
+from holdfast.chaos.checker.delivery.overruns import Overruns
 from holdfast.chaos.checker.delivery.sessions import SLACK
 from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
 from holdfast.chaos.checker.delivery_events import Conditions, GroupDefined, Handed, Told
 from holdfast.chaos.checker.promises import Findings
+from holdfast.chaos.checker.view import View
 
 #: Releases of a record by one session after which one counts as a failure.
 RELEASES = 100
 
 
-def check(group: Group, conditions: Conditions | None, findings: Findings) -> None:
+def check(view: View, group: Group, conditions: Conditions | None, findings: Findings) -> None:
     """Every record of every partition by itself."""
     skew = conditions.skew_s if conditions is not None else 0.0
-    lost = _Losses(group)
+    lost, overruns = _Losses(group), Overruns(view, group, conditions)
     for flow in group.flows:
         first = _first_to_wait(flow)
         for story in flow.stories.values():
@@ -28,7 +30,7 @@ def check(group: Group, conditions: Conditions | None, findings: Findings) -> No
             # In a partition that is handled in order it may have to wait for another.
             if conditions is not None and (group.ordering != "partition" or story.offset == first):
                 _forgotten(flow, story, conditions, findings)
-            _attempts(flow, story, trusted, findings)
+            _attempts(flow, story, trusted, overruns, findings)
             _over(flow, story, lost, findings)
 
 
@@ -129,7 +131,9 @@ def _forgotten(flow: Flow, story: Timeline, conditions: Conditions, findings: Fi
             )
 
 
-def _attempts(flow: Flow, story: Timeline, trusted: list[Handed], findings: Findings) -> None:
+def _attempts(
+    flow: Flow, story: Timeline, trusted: list[Handed], overruns: Overruns, findings: Findings
+) -> None:
     """*attempts-regress*: the number of an attempt never falls, and rises by one a failure.
 
     By no more than what failed or was lost with its member in between, and by no
@@ -144,9 +148,7 @@ def _attempts(flow: Flow, story: Timeline, trusted: list[Handed], findings: Find
         most += (
             bisect_left(given_back, after.came) // RELEASES - bisect_left(given_back, before.at) // RELEASES
         )
-        if flow.group.sessions.bounded:
-            # A retry that waits behind its own hanging call uses up attempts without being handed out.
-            most += 1 + int((after.came - before.came) / flow.group.sessions.max_lease)
+        most += overruns.most_charges(flow, story, before.came, after.came)
         if not least <= after.attempt <= most:
             expected = f"{least}" if least == most else f"{least} to {most}"
             findings.add(

@@ -67,7 +67,17 @@ def overrun(charged: int, *stalls: tuple[float, float]) -> list[Event]:
     ]
 
 
+def fourth_attempt(call_ends: float) -> list[Event]:
+    """A record's second call is its fourth attempt, ten times max_lease after its first call."""
+    return [
+        *(group("none", max_lease_ms=2_000), *log("a"), joined("a1"), handed(0, 2)),
+        *(Called("a", "a.1", "g", [("t", 0, 0)], [None], 2, call_ends), handed(0, 22, attempt=4)),
+    ]
+
+
 BROKEN: dict[str, Broken] = {
+    "leases expire while no call runs": ("attempts-regress", "1 to 3 is right", fourth_attempt(5)),
+    "a stall precedes the publish": ("blame-unproven", "offset 1 was charged", overrun(1, (-9, -5))),
     "a record pays for another's long call": ("blame-unproven", "offset 1 was charged", overrun(1)),
     "a key ends on an old record": (
         "order-ends-old",
@@ -91,6 +101,7 @@ BROKEN: dict[str, Broken] = {
 }
 
 ALLOWED: dict[str, list[Event]] = {
+    "retries expire behind their own call": fourth_attempt(9),
     "a record pays for its own long call": overrun(0),
     "a lease expires while the network stalls": overrun(1, (9, 12)),
     "the later record follows again": [
