@@ -19,6 +19,7 @@ from holdfast.chaos.checker import (
     groups,
     keyed,
     reads,
+    recalls,
     records,
     replays,
     replicas,
@@ -103,6 +104,7 @@ def judge(history: History) -> tuple[list[Violation], Tally]:
     replays.check(view, findings)
     erasures.check(view, findings)
     withdrawals.check(view, findings)
+    recalls.check(view, findings)
     timers.check(view, findings)
     compaction.check(view, findings)
     cuts.check(view, findings)

@@ -28,6 +28,7 @@ from holdfast.chaos.checker.erasure_events import (
 )
 from holdfast.chaos.checker.handler_events import HandlerEvent
 from holdfast.chaos.checker.outcome import HistoryError, Outcome
+from holdfast.chaos.checker.recall_events import RecallEvent
 from holdfast.chaos.checker.replay_events import HandlerCalled, ReplayRun
 from holdfast.chaos.checker.route_events import RouteAtRest
 from holdfast.chaos.checker.timer_events import TimerEvent
@@ -290,6 +291,7 @@ Event = (
     | MustStay
     | WithdrawalAsked
     | WithdrawalsAtRest
+    | RecallEvent
     | TimerEvent
     | CompactionEvent
 )

@@ -110,6 +110,13 @@ PROMISES: dict[str, str] = {
     "withdrawn-readable": "When a withdrawal returns, its records and their copies are gone for good.",
     "withdrawn-other": "A withdrawal counts and removes nothing but the selected records and their copies.",
     "withdrawn-partly": "A withdrawal whose call fails removes all of its records and copies, or none.",
+    # Pauses and recalls.
+    "pause-ignored": "A healthy worker begins no call later than a second after its group was paused.",
+    "recall-missed": "After a second, a healthy worker begins no record that the leader would not send.",
+    "recall-costs": "A pause or a recall costs no record an attempt, and repeats no call.",
+    "recall-order": "Recalled records keep their order.",
+    "recall-hooks": "A pause or a recall runs no partition hook.",
+    "recall-lost": "After a pause or a recall, every record that nobody has removed is handled.",
     # Routes.
     "route-lost": "A route or its repair copies every match. A record that fails becomes a dead letter.",
     "route-duplicate": "A route makes one copy or one dead letter of a record, and no second one.",

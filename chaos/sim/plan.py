@@ -78,6 +78,8 @@ LATEST_GUESTS: dict[str, float] = {
     "repairs": 0.25,
     "withdrawals": 0.25,
     "cold": 0.3,
+    "pauses": 0.3,
+    "recalls": 0.3,
 }
 #: The feature level that a guest needs. In a run with an upgrade, the guest begins when the level has risen.
 GUEST_LEVELS: dict[str, int] = {

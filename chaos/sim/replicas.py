@@ -13,6 +13,7 @@ from holdfast.chaos.sim import compaction, timers
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.cuts import MERGED
 from holdfast.chaos.sim.erasers import PEOPLE
+from holdfast.chaos.sim.recallers import CHORES
 from holdfast.chaos.sim.routing import ROUTED
 from holdfast.chaos.sim.withdrawers import WASTE
 from holdfast.cluster.state.audited import AUDIT_TOPIC
@@ -21,7 +22,7 @@ from holdfast.records import decode_batch
 from holdfast.storage import partitions, snapshot, topics
 from holdfast.storage.port import Table
 
-_JUDGED_APART = (AUDIT_TOPIC, replayed_group.OUTPUT, timers.TOPIC)
+_JUDGED_APART = (AUDIT_TOPIC, replayed_group.OUTPUT, timers.TOPIC, CHORES)
 
 
 class Trims:

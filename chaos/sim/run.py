@@ -300,7 +300,7 @@ class Run:
         works = self.workloads.works
         for work in works:
             self.history.events.extend(read_group(cluster, work))
-        if works:
+        if works or "recalls" in self.plan.guests:
             self.history.add(self._conditions([work.group for work in works]))
         for node_id, directory in self._removed:
             if self.oracle.census.stayed(node_id, directory):

@@ -22,10 +22,12 @@ from holdfast.chaos.sim.gatekeepers import Gatekeeper
 from holdfast.chaos.sim.keyed_publishers import KeyedPublisher, KeyedTopic
 from holdfast.chaos.sim.machines import Busy, Colocated
 from holdfast.chaos.sim.operators import Clerk, Desk, Operator
+from holdfast.chaos.sim.pausers import Pauser
 from holdfast.chaos.sim.plan import FIRST_EDITION, GUEST_LEVELS, LEASES_EDITION, Plan
 from holdfast.chaos.sim.poisoned import Deadly, Poisoned, Risky, Victim
 from holdfast.chaos.sim.publishers import Publisher, Straggler
 from holdfast.chaos.sim.readers import Admin, Replayer
+from holdfast.chaos.sim.recallers import recall_actors
 from holdfast.chaos.sim.replays import replay_actors
 from holdfast.chaos.sim.routing import Repairer, RouteKeeper
 from holdfast.chaos.sim.services import Front
@@ -96,6 +98,7 @@ _PROGRAMS: dict[str, Callable[[Front, History, Plan], list[Actor]]] = {
         Withdrawer(front, history, "withdrawer"),
         Rejecter(front, history, "rejecter"),
     ],
+    "recalls": recall_actors,
 }
 #: Guests begin in this order. Another order would change what the saved plans do.
 _ORDER = tuple(dict.fromkeys(("keyed", *_WORKS, *_PROGRAMS)))
@@ -154,6 +157,8 @@ class Workloads:
             work.clock_gain_s = self._plan.clock_gain_s
             if work.has_stream:
                 actors.append(Worker(front, history, f"{name}s", work))
+        if "pauses" in self._plan.guests:
+            actors.append(Pauser(front, history, work.group))
         return actors
 
     @property

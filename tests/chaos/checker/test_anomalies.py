@@ -580,9 +580,10 @@ def test_consensus_broken_is_found(name: str) -> None:
 
 def test_every_promise_has_a_history_that_breaks_it() -> None:
     broken = {promise for promise, _ in HISTORIES.values()} | {promise for promise, _ in CONSENSUS.values()}
-    # The other promises are broken in test_delivery_*.py, test_erasures.py and test_withdrawals.py.
-    of_erase = {promise for promise in PROMISES if promise.startswith(("erase", "vacuum", "withdrawn"))}
-    assert broken == set(PROMISES) - set(DELIVERY) - of_erase
+    # The other promises are broken in test_delivery_*.py, and in the file of each of these subjects.
+    subjects = ("erase", "vacuum", "withdrawn", "pause", "recall")
+    elsewhere = {promise for promise in PROMISES if promise.startswith(subjects)}
+    assert broken == set(PROMISES) - set(DELIVERY) - elsewhere
 
 
 @pytest.mark.parametrize(

@@ -66,6 +66,8 @@ WANTED: dict[str, set[str]] = {
         "alone_at_once",
     },
     "the wrong record is blamed for a long call": {"wait_is_charged"},
+    "pauses": {"pause_keeps_prefetch", "pause_dies_with_leader"},
+    "recalls": {"removal_not_recalled", "recall_unmarked"},
     "compaction": {
         "keys_collide",
         "clean_part_skipped",
@@ -161,7 +163,16 @@ def test_plans_are_kept_for_every_planted_bug() -> None:
     assert set(FOUND) == set(SABOTAGES)
 
 
-@pytest.mark.release(but=["hold_until_durable", "dedup_off", "acks_in_memory", "queue_opens_on_nack"])
+@pytest.mark.release(
+    but=[
+        "hold_until_durable",
+        "dedup_off",
+        "acks_in_memory",
+        "queue_opens_on_nack",
+        "pause_dies_with_leader",
+        "removal_not_recalled",
+    ]
+)
 @pytest.mark.parametrize("name", SABOTAGES)
 def test_a_planted_bug_is_found_and_nothing_else(name: str) -> None:
     plan = next((plan for plan in FOUND[name] if run(plan, SABOTAGES[name]).violations), None)
