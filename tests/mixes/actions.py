@@ -5,11 +5,14 @@ from __future__ import annotations
 import math
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from holdfast import Retry
 from holdfast.errors import AlreadySettledError
 
-from .table import BACKOFF, RESTART, TIMEOUT
+from .history import Stop
+from .table import BACKOFF, QUICK, RESTART, TIMEOUT
 from .worker import DEAD, GROUP, id_of
 
 REPLAY = "fix"
@@ -32,9 +35,9 @@ class Operator:
         has_replay: the named replay exists.
     """
 
-    def __init__(self, client, bus, history, workers, rng):
+    def __init__(self, client, bus, history, workers, rng, publish_backlog):
         self._client, self._bus, self._history, self._workers, self._rng = client, bus, history, workers, rng
-        self._mix = history.mix
+        self._mix, self._publish_backlog = history.mix, publish_backlog
         self.old_start = self.old_start_time = self.old_end = self.old_end_time = None
         self.has_replay = False
 
@@ -45,6 +48,10 @@ class Operator:
     def _note(self, name):
         self._history.events.append((self._bus.clock.time(), name))
 
+    def _note_stop(self, kind, items=None):
+        self._history.stops.append(stop := Stop(kind, self._bus.clock.time(), items))
+        return stop
+
     async def look(self):
         """Ask everything that an operator can ask about a group. No answer may be an error."""
         client, item = self._client, self._rng.choice(self._history.items)
@@ -52,6 +59,7 @@ class Operator:
         assert (await client.diagnose_group(GROUP)).in_words()
         assert str(await client.group_position(GROUP))
         await client.stuck_records(GROUP)
+        await client.records_in_flight(GROUP)
         await client.find_record(item.topic, item.partition, item.offset)
         assert len(await client.replays(GROUP)) == self.has_replay
 
@@ -59,7 +67,9 @@ class Operator:
         if name == "replay.rate":
             await self._client.resume_replay(REPLAY, rate=size_of(limit) or math.inf)
         else:
-            await self.change(**{name: limit})
+            await self.change(**{name: limit or None})
+            if 0 < size_of(limit) < size_of(self._mix.get(name, math.inf)):
+                self._note_stop("limit")
         self._history.limits.append((self._bus.clock.time(), name, size_of(limit)))
 
     async def change(self, **changes):
@@ -229,9 +239,62 @@ class Operator:
 
     async def erase(self):
         victim = self._rng.choice([it for it in self._history.items if it.key and not it.is_old])
-        self._give_up(it for it in self._history.items if (it.topic, it.key) == (victim.topic, victim.key))
-        self._note("erase")
-        await self._client.erase(victim.topic, victim.key)
+        items = [it for it in self._history.items if (it.topic, it.key) == (victim.topic, victim.key)]
+        await self._remove("erase", items)
+
+    # -- pauses and recalls -------------------------------------------------
+
+    async def pause_group(self):
+        await self._fill_prefetch()
+        await self._client.pause_group(GROUP)
+        stop = self._note_stop("pause")
+        await self._hold()
+        await self.look()
+        stop.until = self._bus.clock.time()
+        await self._client.resume_group(GROUP)
+
+    async def recall(self):
+        items, kind = await self._fill_prefetch(), self._mix.get("recall")
+        if kind == "rate":
+            await self.set_limit("rate_limit", "4/h")
+            await self._hold()
+            await self.set_limit("rate_limit", self._mix.get("rate_limit", 0))
+        else:
+            await self._remove(kind, items)
+            await self._hold()
+
+    async def _fill_prefetch(self):
+        items = await self._publish_backlog()
+        await self._bus.advance(self._rng.uniform(0, 2 * QUICK))
+        if self._mix.has("leader_dies=before"):
+            await self.change_leader()
+        return items
+
+    async def _hold(self):
+        if self._mix.has("leader_dies=after"):
+            await self.change_leader()
+        # The longest time outlasts ``ack_timeout`` and ``max_lease``, and the shortest ends during a call.
+        await self._bus.advance(self._rng.choice((QUICK / 4, RESTART, RESTART, 2 * TIMEOUT)))
+
+    async def _remove(self, kind, items):
+        """Take all records of one key away from the group."""
+        client, topic, key = self._client, items[0].topic, items[0].key.decode()
+        self._give_up(items)
+        self._note(kind)
+        if kind == "erase":
+            await client.erase(topic, key)
+        elif kind == "withdraw":
+            with TemporaryDirectory() as folder:
+                file, where = Path(folder, "saved.ndjson"), f"key == {key!r}"
+                await client.withdraw(topic, start="earliest", end="latest", where=where, save=file)
+        elif kind == "discard":
+            for item in items:
+                with suppress(AlreadySettledError):
+                    await client.discard_record(GROUP, (topic, item.partition, item.offset))
+        else:
+            where = (await client.group(GROUP)).definition.where
+            await self.change(where=" && ".join(filter(None, (where, f"key != {key!r}"))))
+        self._note_stop(kind, items)
 
     # -- dead letters -------------------------------------------------------
 

@@ -85,12 +85,27 @@ class Handling:
 
 
 @dataclass
+class Stop:
+    """Describes an operator's action after which some calls must not begin.
+
+    Attributes:
+        kind: "pause", "limit" for a lower limit, or the way in which ``items`` were removed.
+        until: when the operator undid the action.
+    """
+
+    kind: str
+    at: float
+    items: list[Item] | None = None
+    until: float = math.inf
+
+
+@dataclass
 class History:
     """Collects the events of a run, and the violations that were noticed on the way.
 
     Attributes:
         limits: each change of a limit, as (time, name, records per second or at once; 0 means no limit).
-        events: the time and name of each action and crash.
+        events: the time and name of each action, crash and partition hook.
         unused: the drawn names that had no effect: actions without an object, and limits that never bound.
         deaf_kind: the kind of records whose calls ignore their cancellation at present.
     """
@@ -101,6 +116,7 @@ class History:
     handlings: list[Handling] = field(default_factory=list)
     limits: list[tuple[float, str, float]] = field(default_factory=list)
     events: list[tuple[float, str]] = field(default_factory=list)
+    stops: list[Stop] = field(default_factory=list)
     unused: set[str] = field(default_factory=set)
     violations: list[str] = field(default_factory=list)
     is_cured: bool = False

@@ -16,7 +16,9 @@ from .table import BACKOFF, GRACE, QUICK, SWEEP, TIMEOUT
 
 #: A test bus may run a step this many seconds early or late.
 _MOMENT = 0.02
-_HANDOVER = DeliverySettings().handover
+_HANDOVER, _REJOIN = DeliverySettings().handover, DeliverySettings().rejoin
+#: A worker obeys a pause or a recall within this many seconds.
+_OBEYS = 1.0
 _KILLS = ("crash", "kill_worker")
 
 
@@ -42,6 +44,8 @@ def judge(history, ending):
         _rates,
         _tenant_slots,
         _crashes,
+        _stops,
+        _quiet_hooks,
     ):
         check(history, ending)
 
@@ -86,13 +90,23 @@ def _may_lose_prefetch(history):
     return any(sent_times[it] <= at <= it.ended - limit + _MOMENT for at in moves for it in sent_times)
 
 
+def _rolled_back(history):
+    """Return the calls whose transaction was refused, because one of their records was discarded."""
+    return {
+        it.call
+        for stop in history.stops
+        if stop.kind == "discard" and history.mix.has("semantics=exactly_once")
+        for it in history.handlings
+        if it.item in stop.items and stop.at <= it.ended
+        if not any(stop.at <= at <= it.ended for at in history.rewinds)  # A seek undoes a discard.
+    }
+
+
 def _outcomes(history, ending):
     """Check that each record has one outcome (promises 7 and 12), and that no other record was delivered."""
     require, mix = history.require, history.mix
-    handled, letters = (
-        Counter(it.item for it in history.successes(is_replayed=False)),
-        Counter(ending.letters),
-    )
+    rolled_back, letters = _rolled_back(history), Counter(ending.letters)
+    handled = Counter(it.item for it in history.successes(is_replayed=False) if it.call not in rolled_back)
     called = {it.item for it in history.handlings if not it.is_replayed}
     repeats = history.rewinds
     may_repeat = repeats or history.times_of(*_KILLS) or _takes_records_back(history)
@@ -337,5 +351,34 @@ def _crashes(history, ending):
     attempts = mix.get("retry").attempts if mix.has("retry") else 0
     restarts = history.rewinds or history.times_of("kill_worker", "change_leader")
     if attempts and not restarts and not any(it.is_moved for it in history.items if it.kind == "kills"):
-        crashes = len(history.times_of("crash"))
+        # A new filter rebuilds the group, which forgets a dead member that it was still waiting for.
+        rebuilds = history.times_of("filter")
+        crashes = sum(not any(0 <= it - at <= _REJOIN for it in rebuilds) for at in history.times_of("crash"))
         history.require(crashes <= most_crashes(mix, attempts), f"crashes: one record caused {crashes}")
+
+
+def _stops(history, ending):
+    """Check that no call begins later than a second after a pause or a recall has forbidden it."""
+    sent_times = history.sent_times() if history.stops else {}
+    for stop in history.stops:
+        rewinds = [at for at in history.rewinds if at >= stop.at and stop.kind == "discard"]
+        rule, until = "pause" if stop.kind == "pause" else "recall", min([stop.until, *rewinds])
+        for it, sent_at in sent_times.items():
+            if stop.at + _OBEYS < it.began < until and (stop.items is None or it.item in stop.items):
+                is_out_of_reach = history.mix.has("semantics=at_most_once") and sent_at <= stop.at
+                # A new filter does not apply to a record that has failed before.
+                is_out_of_reach |= stop.kind == "filter" and it.attempt > 1
+                is_within_limit = stop.kind == "limit" and sent_at >= stop.at
+                history.require(
+                    is_out_of_reach or is_within_limit,
+                    f"{rule}: {it.item} began {it.began - stop.at:.1f} s after the {stop.kind}",
+                )
+
+
+def _quiet_hooks(history, ending):
+    """Check that a pause or a recall runs no partition hook, up to the first event that moves partitions."""
+    if not history.stops or _takes_records_back(history):
+        return
+    until = min([math.inf, *history.rewinds, *history.times_of(*_KILLS, "deploy")])
+    hooks = [at for at in history.times_of("hook") if history.stops[0].at <= at < until]
+    history.require(not hooks, f"hooks: they ran at {hooks[:3]}, although no partition moved")

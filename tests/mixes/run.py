@@ -56,7 +56,7 @@ class _Scenes:
         self._client, self._bus, self._history, self._rng = client, bus, history, rng
         self._mix = history.mix
         self._workers = []
-        self._operator = Operator(client, bus, history, self._workers, rng)
+        self._operator = Operator(client, bus, history, self._workers, rng, self._publish_backlog)
         self._last_key = 0
         self._later = {}
 
@@ -102,6 +102,13 @@ class _Scenes:
         """Make records of one tenant, with as many keys as ``fair_by`` allows."""
         keys = [b"1"] if self._mix.has("fair_by=key") else [self._key(range(_PARTITIONS)) for _ in range(18)]
         return [self._item(kind, keys[n % len(keys)], **named) for n, kind in enumerate(kinds)]
+
+    async def _publish_backlog(self):
+        """Publish healthy records of three new keys, and return those of the last key."""
+        keys = [self._key(range(_PARTITIONS)) for _ in range(3)]
+        items = [self._item("healthy", key) for key in keys * 4]
+        await self._publish(items)
+        return items[2::3]
 
     def _unhandled(self, *, is_replayed=False):
         """Return the healthy records that nothing keeps from being handled, and that have not been."""

@@ -126,6 +126,8 @@ VARIANTS = {
     "ignores_cancel": one_of("hangs", "fails_in_replay"),
     # The workers join a group without ``SET_LATER``, and an operator sets these before the bad records come.
     "set_later": flag(" ".join(SET_LATER)),
+    # The leader is killed just before or just after an operator stops work.
+    "leader_dies": one_of("before", "after", needs=("pause_group recall",)),
 }
 
 #: These are the client's actions on groups, and faults of workers and brokers. ``actions.py`` has each.
@@ -147,6 +149,8 @@ ACTIONS = {
     "redrive_dead_letters": flag("rejected", "dead_letter"),
     "discard_dead_letters": flag("rejected", "dead_letter"),
     "erase": flag(),
+    "pause_group": flag(),
+    "recall": one_of("erase", "withdraw", "discard", "filter", "rate", excludes=_UNLEASED),
     "deploy": flag(),
     "kill_worker": flag(),
     "change_leader": flag(),
@@ -170,6 +174,7 @@ LIMITS = ("rate_limit", "tenant_rate", "tenant_concurrency", "replay.rate")
 IN_EVERY_RUN = (
     *("create_group", "group", "groups", "lag", "retries", "diagnose_group", "stuck_records"),
     *("find_record", "dead_letters", "group_position", "replays", "replay_info", "subscriber", "include"),
+    "records_in_flight",
 )
 
 _OTHER_WAY = "tests/contract compares this way to consume with handlers"
@@ -182,6 +187,7 @@ EXCUSED = {
     "replay.group": "it only names the group",
     "replay.timeout": "it limits the call, and not the replay",
     "restore": "it is the former name of restore_parked",
+    "resume_group": "the action pause_group ends with it",
     "run": "a test bus runs the handlers in its place",
     "stop": "the action deploy stops one worker in the same way",
     "join": _OTHER_WAY,

@@ -2,6 +2,7 @@
 
 import pytest
 
+from holdfast.chaos.sim import recall_bugs
 from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.cluster.delivery.partition.suspect_turns import SuspectTurns
 from tests.support.seeds import SEED
@@ -99,6 +100,10 @@ FOUND = {
     "a replay's call is forgotten": "1 ordering=key ignores_cancel=fails_in_replay cancel_replay",
     "a blocked worker keeps live records": "1 ordering=key ignores_cancel=fails_in_replay",
     "a hanging replay wins each slot": "11 replay.rate=0.125 ignores_cancel=fails_in_replay",
+    "a discard rolls a batch back": "6 semantics=exactly_once ordering=key batch=30 leader_dies=after "
+    "recall=discard deploy",
+    "a new filter hides a crash": "15 ordering=key batch=30 retry=1 workers=2 kills pause_group "
+    "recall=filter",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "
@@ -147,3 +152,18 @@ async def test_pairs_of_choices_keep_the_promises(share, most_rounds):
 async def test_the_check_finds_that_bad_records_always_go_first(monkeypatch, owner, method, bug, text):
     monkeypatch.setattr(owner, method, bug)
     assert "progress:" in str(await violations(text))
+
+
+@pytest.mark.parametrize(
+    ("name", "rule", "text"),
+    [
+        ("pause_keeps_prefetch", "pause:", "1 pause_group"),
+        ("pause_dies_with_leader", "pause:", "1 pause_group leader_dies=after"),
+        ("removal_not_recalled", "recall:", "1 recall=withdraw"),
+        ("recall_unmarked", "hooks:", "1 recall=discard on_revoked"),
+    ],
+)
+async def test_the_check_finds_a_planted_bug_of_a_pause_or_a_recall(name, rule, text):
+    assert await violations(text) == []
+    with next(bug for bug in recall_bugs.PLANTED if bug.name == name).planted():
+        assert rule in str(await violations(text))

@@ -87,8 +87,9 @@ class Worker:
         bus.when_ended(self.name, self._end_deaf_calls)
 
     def successor(self):
-        """Start another worker. It names no limit, because it would undo the operator's change."""
-        options = {name: value for name, value in self._options.items() if name not in LIMITS}
+        """Start another worker. It names no limit or filter that would undo the operator's change."""
+        changed = (*LIMITS, *["where"] * self._history.mix.has("recall=filter"))
+        options = {name: value for name, value in self._options.items() if name not in changed}
         return Worker(self._bus, self._history, options, self._workers)
 
     def stop(self):
@@ -204,9 +205,11 @@ class Worker:
             self._inside_around.remove(task)
 
     async def _on_assigned(self, partitions):
+        self._history.events.append((self._bus.clock.time(), "hook"))
         self._assigned.update(map(tuple, partitions))
 
     async def _on_revoked(self, partitions):
+        self._history.events.append((self._bus.clock.time(), "hook"))
         self._assigned.difference_update(map(tuple, partitions))
 
     async def _prune(self, offsets):
