@@ -29,6 +29,7 @@ class GroupPartition:
         settlers: each stream that settled records here, and the offset up to which it is told new floors.
         no_room: the offset of the record whose dead letter waits for disk space, if any.
         failed_with: the name of the member with which each record failed last, by offset.
+        recalled_for: the log index of the last rewrite that has caused a recall.
     """
 
     flow: Flow
@@ -39,6 +40,7 @@ class GroupPartition:
     settlers: dict[Session, int] = field(default_factory=dict)
     no_room: int | None = None
     failed_with: dict[int, str] = field(default_factory=dict)
+    recalled_for: int = 0
 
     @property
     def key(self) -> PartitionKey:

@@ -24,6 +24,8 @@ from holdfast.v1 import bus_pb2
 
 #: Workers before release 1.1 take a recall for a handover. With this deadline, they wait for running calls.
 _NO_DEADLINE_MS = (1 << 32) - 1
+#: This stands for the log index of a rewrite if the partition's row is damaged.
+_UNKNOWN = -1
 
 
 def recall(state: GroupState, partition: GroupPartition, holders: Iterable[Holder]) -> None:
@@ -71,7 +73,11 @@ def around_reload(state: GroupState, partition: GroupPartition) -> Iterator[None
 def after_removal(state: GroupState) -> None:
     """Recall the partitions in which an erasure or a withdrawal may have removed a held record."""
     for partition in state.partitions:
-        if may_hold_removed(state, partition):
+        # Any change of a topic leads here, and a removed record stays leased for as long as its call runs.
+        if (index := _removal_of_held(state, partition)) and (
+            index == _UNKNOWN or index > partition.recalled_for
+        ):
+            partition.recalled_for = index
             recall(state, partition, partition.holders())
 
 
@@ -103,20 +109,27 @@ def _count_unsettled(partition: GroupPartition) -> Counter[Holder]:
 
 def may_hold_removed(state: GroupState, partition: GroupPartition) -> bool:
     """Tell whether a record of a partition may have been removed while it is leased."""
+    return bool(_removal_of_held(state, partition))
+
+
+def _removal_of_held(state: GroupState, partition: GroupPartition) -> int:
+    """Return the log index of a partition's last rewrite, or 0 if no leased record has been removed."""
     if not partition.leased:
-        return False
+        return 0
     flow = partition.flow
     try:
         with state.context.read() as reader:
             log = partitions.read_state(reader, *flow.key)
     except DamagedRowError as damage:
         state.context.damaged(damage)
-        return True
+        return _UNKNOWN
     if log is None or log.rewrites.removed_below <= flow.window.floor:
-        return False
+        return 0
     if flow.rewritten_at == log.rewrites.changed_at:  # A fetch has already looked the removed records up.
-        return any(flow.leases.at(offset) for offset in flow.removed_held)
-    return any(it.first < log.rewrites.removed_below for it in flow.leases)
+        is_held = any(flow.leases.at(offset) for offset in flow.removed_held)
+    else:
+        is_held = any(it.first < log.rewrites.removed_below for it in flow.leases)
+    return log.rewrites.changed_at if is_held else 0
 
 
 def is_out_of_reach(state: GroupState) -> bool:
