@@ -466,12 +466,14 @@ class ResolveRecordRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., resolution: _Optional[_Union[Resolution, str]] = ..., replay: _Optional[str] = ..., more_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ResolveRecordResponse(_message.Message):
-    __slots__ = ("member", "more_members")
+    __slots__ = ("member", "more_members", "has_unknown_holders")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     MORE_MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    HAS_UNKNOWN_HOLDERS_FIELD_NUMBER: _ClassVar[int]
     member: str
     more_members: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, member: _Optional[str] = ..., more_members: _Optional[_Iterable[str]] = ...) -> None: ...
+    has_unknown_holders: bool
+    def __init__(self, member: _Optional[str] = ..., more_members: _Optional[_Iterable[str]] = ..., has_unknown_holders: bool = ...) -> None: ...
 
 class FindRecordRequest(_message.Message):
     __slots__ = ("topic", "partition", "offset", "idempotency_key")

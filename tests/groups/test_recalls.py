@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from holdfast import Recalled, Revoking
+from holdfast import GroupDefinition, Recalled, Retry, Revoking
 from holdfast.cluster.delivery.group import recalls
 from holdfast.cluster.delivery.group.skipping import Skipping
 from holdfast.cluster.delivery.partition import flow
-from holdfast.errors import UnavailableError
+from holdfast.errors import FailedPreconditionError, UnavailableError
 from tests.groups.recall_kit import ALL, GOOD, play
 
 ORDERINGS = ("partition", "key", "none")
@@ -240,5 +240,56 @@ def test_an_erase_names_a_group_whose_caller_got_records_from_an_earlier_leader(
         await scene.bus.receive("g", 5)
         scene.kill_leader()
         assert (await scene.bus.erase("t", "bad")).holding_groups == ("g",)
+
+    play(story, nodes=3)
+
+
+@pytest.mark.parametrize("ordering", ORDERINGS)
+def test_a_recall_charges_no_record_behind_a_hanging_call(ordering):
+    async def story(it):
+        await it.start("join", ordering, {"max_lease": 2, "retry": Retry(attempts=1), "dead_letter": "dead"})
+        await asyncio.sleep(3)
+        await it.bus.discard_record("g", "t[0]@20")
+        await asyncio.sleep(5)
+        assert [letter.value async for letter in it.bus.dead_letters("dead")] == [b"0"]
+
+    play(story)
+
+
+def test_an_erase_recalls_once_however_long_the_call_of_its_record_runs():
+    async def story(it):
+        await it.start()
+        await it.bus.erase("t", "k0")
+        for topic in "uvw":
+            await asyncio.sleep(0.5)
+            await it.bus.create_topic(topic)
+        await it.finish()
+        await asyncio.sleep(10)
+        assert (await it.bus.group("g")).redeliveries == {"recall": 20}
+
+    play(story)
+
+
+def test_a_discard_keeps_the_start_of_a_group_that_has_not_begun():
+    async def story(it):
+        await it.start(None)
+        await it.bus.delete_group("g")
+        await it.bus.create_group("g", GroupDefinition(topics="t", start=await it.bus.cut()))
+        await it.bus.publish_many("t", [b"21", b"22", b"23"])
+        with pytest.raises(FailedPreconditionError, match="has not begun"):
+            await it.bus.discard_record("g", "t[0]@20")
+        assert not (await it.bus.discard_record("g", "t[0]@22")).has_unknown_holders
+        await it.add_worker("join")
+        assert await it.finish() == [21, 23]
+
+    play(story)
+
+
+def test_a_discard_warns_of_a_caller_that_a_new_leader_has_not_met():
+    async def story(it):
+        await it.start(None, "none")
+        await it.bus.receive("g", 5)
+        it.kill_leader()
+        assert (await it.bus.discard_record("g", "t[0]@2")).has_unknown_holders
 
     play(story, nodes=3)

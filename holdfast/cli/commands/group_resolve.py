@@ -15,6 +15,7 @@ from holdfast.cli.framework.options import (
     Yes,
     record_place,
 )
+from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result
 from holdfast.text.sizes import counted
 
@@ -71,6 +72,8 @@ def discard(session: Session, name: Group, place: Record, replay: Replay = None,
     at = record_place(place, "PLACE")
     confirm(yes, f"this settles {place} unhandled", f"Settle {place} unhandled?", "nothing was settled")
     done = session.call(lambda bus: bus.discard_record(name, at, replay=replay, timeout=session.timeout))
+    if done.has_unknown_holders and not done.held_by:
+        note(f"warning: a worker is away, silent or hanging, so group {name} may still handle the record")
     return _result(name, place, "was discarded", done.held_by)
 
 

@@ -111,7 +111,10 @@ class ResolvingCalls(Calls):
             ask.more_offsets.extend(it[2] for it in places[:_MAX_MORE] if it[:2] == first[:2])
             with suppress(AlreadySettledError):
                 answer = await self._connected.call(Groups.ResolveRecord, ask, timeout)
-                done += [Resolved(member or None) for member in (answer.member, *answer.more_members)]
+                done += [
+                    Resolved(member or None, answer.has_unknown_holders)
+                    for member in (answer.member, *answer.more_members)
+                ]
                 del places[: len(answer.more_members)]
         return done
 
@@ -155,7 +158,7 @@ class ResolvingCalls(Calls):
         tries = Tries()
         try:
             answer = await self._connected.call(Groups.ResolveRecord, request, timeout, tries)
-            return Resolved(answer.member or None)
+            return Resolved(answer.member or None, answer.has_unknown_holders)
         except AlreadySettledError as error:
             if tries.uncertain:
                 raise AlreadySettledError(

@@ -285,9 +285,11 @@ class Resolved:
 
     Attributes:
         held_by: the worker that held the record, or None. Its handler is not interrupted.
+        has_unknown_holders: a worker that is away, silent or hanging may have the record too.
     """
 
     held_by: str | None
+    has_unknown_holders: bool = field(default=False, compare=False)
 
 
 Stage: TypeAlias = Literal["not delivered", "delivered", "retrying", "parked", "done", "dead"]

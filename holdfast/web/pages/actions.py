@@ -18,6 +18,7 @@ DONE = {
     "held": "Nothing was changed, because a worker already holds the record.",
     "settled-held": "The record was settled, but a worker holds it and may still handle it. "
     "Restart that worker if it hangs.",
+    "settled-unsure": "The record was discarded, but a worker that is away or hanging may still handle it.",
     "all-retry": "The records will be delivered again.",
     "all-dead-letter": "The records are dead letters now.",
     "all-discard": "The records were discarded.",

@@ -129,6 +129,8 @@ async def resolve_record(bus: Bus, name: str, action: Action, form: Form) -> Res
         resolved = await act(name, (form["topic"], *form.place()))
     except AlreadySettledError:
         return finish("unchanged", "groups", name)
+    if action == "discard" and resolved.has_unknown_holders:
+        done = "settled-unsure"
     return finish(done_if_held if resolved.held_by else done, "groups", name)
 
 

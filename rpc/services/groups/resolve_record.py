@@ -13,9 +13,13 @@ from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.dead_letters.record_format import column
 from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, is_settled
 from holdfast.cluster.delivery.events import RecordsDied
+from holdfast.cluster.delivery.group.recalls import is_out_of_reach
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.delivery.settling.pending import Charge
+from holdfast.cluster.group_definition import Semantics
 from holdfast.cluster.names import check_name
+from holdfast.cluster.state.group_positions import floors_of
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.replay_view import find_replay
 from holdfast.conditions.deletions import is_from_erase
@@ -33,7 +37,8 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.find_record import holding_member
 from holdfast.rpc.services.groups.retries import find_place, stored_group
-from holdfast.storage import flow_keys, flows, groups, partitions, retries, topics
+from holdfast.storage import flow_keys, flows, groups, members, partitions, retries, topics
+from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
 from holdfast.text.places import format_place
@@ -92,6 +97,28 @@ def _check_awaited(
             )
 
 
+def _unstored_start(reader: Reader, name: str, place: RecordLocation) -> int | None:
+    """Return a group's start in a partition in which it has no position yet, or else None.
+
+    A discard stores the first position there, which would otherwise be offset 0.
+
+    Raises:
+        FailedPreconditionError: the record lies before that start.
+    """
+    if groups.committed(reader, name, place.topic.id, place.partition) is not None:
+        return None
+    about = groups.read(reader, name) or GroupRow()
+    start = dict(floors_of(reader, name, about, place.topic, [place.partition], start_of)).get(
+        place.partition
+    )
+    if start is not None and place.offset < start:
+        named = format_place(place.topic.name, place.partition, place.offset)
+        raise FailedPreconditionError(
+            f"group {name!r} has not begun, and is not going to start before {named}"
+        )
+    return start
+
+
 class ResolveRecordService(Service):
     """Serves ``ResolveRecord``. The leader answers, because it knows which member holds a record."""
 
@@ -114,7 +141,7 @@ class ResolveRecordService(Service):
         plan = await self._bridge.read_repaired(
             lambda: self._plan(request, request.place.offset, BatchCache(0)), left()
         )
-        more = self._extend(plan, request)
+        more, is_unsure = self._extend(plan, request), self._has_unknown_holders(plan.op.group)
         del request.more_offsets[len(more) :]  # The audit trail names only the records that are acted on.
         try:
             await self._node.submit(log_pb2.Op(settle=plan.op), left(), event, plan.batches)
@@ -125,7 +152,17 @@ class ResolveRecordService(Service):
         for each in (plan, *more):
             if each.died is not None and self._node.logged_events is not None:
                 self._node.logged_events(each.died)
-        return groups_pb2.ResolveRecordResponse(member=plan.member, more_members=[it.member for it in more])
+        return groups_pb2.ResolveRecordResponse(
+            member=plan.member, more_members=[it.member for it in more], has_unknown_holders=is_unsure
+        )
+
+    def _has_unknown_holders(self, name: str) -> bool:
+        """Tell whether a member may have records for which this leader knows no lease."""
+        group = self._node.groups.host().live.groups.get(name)
+        if group is not None and not group.state.members.empty:
+            return is_out_of_reach(group.state)
+        with self._store.read() as reader:
+            return next(members.scan(reader, name), None) is not None
 
     def _extend(self, plan: _Plan, request: groups_pb2.ResolveRecordRequest) -> list[_Plan]:
         """Add further records to the operation, because the coordinator reloads the group after each one."""
@@ -163,6 +200,8 @@ class ResolveRecordService(Service):
             flow = plan.op.flows.add(topic_id=topic_id, partition=partition, fence=fence, base=offset)
             if request.resolution == groups_pb2.RESOLUTION_DISCARD:
                 flow.runs.extend((0, 1))
+                if not (row or member) and (start := _unstored_start(reader, group, place)) is not None:
+                    flow.floor = start
             elif request.resolution == groups_pb2.RESOLUTION_DEAD_LETTER:
                 self._add_letter(reader, plan, place, row)
             elif row is not None and not member:
@@ -182,8 +221,10 @@ class ResolveRecordService(Service):
         live = None if group is None else group.state.partitions.get((place.topic.id, place.partition))
         named = format_place(place.topic.name, place.partition, offset)
         if is_settled(reader, name, place) or (live is not None and offset in live.flow.window):
+            is_early = group is not None and group.state.definition.semantics == Semantics.AT_MOST_ONCE
+            doubt = ", but an at-most-once worker may still handle it" if is_early else ""
             raise AlreadySettledError(
-                f"group {request.group!r} has already settled {named}; see holdfast where '{named}'"
+                f"group {request.group!r} has already settled {named}{doubt}; see holdfast where '{named}'"
             )
         if row is None and (live is None or not live.flow.has_begun(offset)):
             if request.resolution != groups_pb2.RESOLUTION_DISCARD:
