@@ -117,7 +117,13 @@ class _PartitionQueue:
         place = self._places.get(offset)
         if place is not None and place.state == _SETTLED and place.session == handed.session:
             self._findings.add("partition-order", f"{what}, which had acknowledged it", handed.at)
-        self._move(offset, _OPEN, handed.session)
+        # A late ack that crosses a second delivery settles the record, which then never comes back.
+        sent = min(handed.came, handed.asked or math.inf)
+        acks = (told for told in flow.stories[offset].told if told.outcome == "ack" and told.at < handed.came)
+        if any(told.confirmed is not None and sent <= told.confirmed for told in acks):
+            self._move(offset, _SETTLED, "")
+        else:
+            self._move(offset, _OPEN, handed.session)
 
     def _unseen(self, offset: int) -> bool:
         return (
