@@ -20,6 +20,7 @@ from holdfast.cluster.delivery.group.live_groups import LiveGroups
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_all
 from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.cluster.group_definition import check, completed, to_message
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import Completed
 from holdfast.cluster.state.limits import limits_of
@@ -30,13 +31,13 @@ from holdfast.errors import (
 )
 from holdfast.rpc.features.archive.bucket import MemoryBucket
 from holdfast.rpc.node.bridge import unwrap
-from holdfast.storage import archive, chunks, journal, partitions, topics
+from holdfast.storage import archive, chunks, groups, journal, partitions, topics
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.topics import TopicRow
 from holdfast.testing.clock import VirtualClock
-from holdfast.v1 import log_pb2, records_pb2, topics_pb2
+from holdfast.v1 import bus_pb2, log_pb2, records_pb2, topics_pb2
 
 NODE_ID = "test"
 #: The number of partitions of a topic that is created on first use.
@@ -103,6 +104,15 @@ class LocalBroker:
             row = self.topic(name)
             assert row is not None
         return row
+
+    def need_group(self, name: str, asked: bus_pb2.GroupDefinition) -> None:
+        """Create a group as its first worker would, unless the group exists."""
+        with self.store.read() as reader:
+            if groups.read(reader, name) is not None:
+                return
+        op = log_pb2.PutGroupOp(group=name, definition=to_message(check(completed(asked))), by_worker=True)
+        outcome = self.apply(encode_op(log_pb2.Op(put_group=op)))
+        unwrap(Completed(None, outcome, None, self._index))
 
     def batches(self, name: str) -> Iterator[records_pb2.StoredBatch]:
         """Yield all batches of a topic, partition by partition.
