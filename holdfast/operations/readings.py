@@ -88,7 +88,8 @@ RULES = {
     ),
     "failed_attempts": _Rule(
         lambda share: share > 0.2,
-        "In five minutes, {value:.0%} of the attempts in group {subject} failed",
+        # The brokers divide by all deliveries, and pad a small sample, so the true share can be higher.
+        "In five minutes, at least {value:.0%} of the attempts in group {subject} failed",
         "Check the handler and the services it calls.",
         "group retries {}",
     ),

@@ -379,7 +379,7 @@ async def a_third_of_the_attempts_fail(scene):
 
     await work()
     scene.meanwhile = work
-    yield
+    assert "In five minutes, at least " in (yield).title
     scene.skip(360)
 
 
