@@ -96,3 +96,20 @@ def test_the_printed_import_brings_back_each_withdrawn_record_once(advice, garba
     assert not advice.stored("invoices").keys() & garbage
     advice.follow(printed_commands(said, "import"))
     assert advice.stored("orders") == advice.stored("invoices") == advice.count("orders")
+
+
+@pytest.mark.parametrize(
+    "line", ["erase k0 --topic jobs", "withdraw jobs --from earliest --to latest --save {}/saved"]
+)
+def test_holding_groups_without_a_grant_are_only_counted(advice, monkeypatch, tmp_path, line):
+    advice.topics("jobs", partitions=1)
+    advice.publish("jobs", 1)
+    for group in ("billing", "secret"):
+        advice.run(f"group create {group} -t jobs")
+        assert advice.bus.receive(group, 1, wait=5)
+    monkeypatch.setattr("holdfast.rpc.access.policy.Policy.may", lambda _, need: need.name != "secret")
+    printed = advice.run(f"{line.format(tmp_path)} --yes")
+    said = printed.out + printed.err
+    assert "group billing may still handle" in said
+    assert "1 group for which you have no grant may still handle" in said
+    assert "secret" not in said
