@@ -244,7 +244,9 @@ class _Checks:
 
 
 def _outage(found: GroupDiagnosis) -> Finding | None:
-    """Return a finding if most calls of a group fail, members have paused in trouble, or it has suspects."""
+    """Return a finding if calls fail or hang, members have paused in trouble, or there are suspects."""
+    if found.stalled_members and not found.failing_share:
+        return findings.of_stall(found)
     is_paused = found.bottleneck == "resting" and found.paused_members and found.overdue_seconds != 0
     if not (found.failing_share or is_paused or (found.open_breakers and found.bottleneck != "none")):
         return findings.of_suspects(found) if found.suspects else None

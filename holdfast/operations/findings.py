@@ -218,6 +218,14 @@ def quotes_of(found: GroupDiagnosis) -> tuple[str, ...]:
     return readable(found.error.encode()), readable(found.name or b"")
 
 
+def of_stall(found: GroupDiagnosis) -> Finding:
+    """Return the finding about a group whose workers may hang."""
+    title = f"In group {found.group}, {found.stall_in_words()}"
+    advice = "Restart a worker whose call hangs, because max_lease stops no call. Give such calls a timeout."
+    look = command("group describe", found.group)
+    return Finding("outage", "warn", title, advice, ("groups", found.group), look)
+
+
 def of_suspects(found: GroupDiagnosis) -> Finding:
     """Return the finding about a group that checks records after crashes."""
     title = f"In group {found.group}, {found.suspects_in_words()}"

@@ -516,7 +516,7 @@ class RecordInRoute(_message.Message):
     def __init__(self, route: _Optional[str] = ..., stage: _Optional[_Union[RouteStage, str]] = ..., copy: _Optional[_Union[RetryPlace, _Mapping]] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class RecordInGroup(_message.Message):
-    __slots__ = ("group", "stage", "member", "retry", "dead_letter", "taken_off", "redriven_as", "caveat", "newer_caveat", "filter_error")
+    __slots__ = ("group", "stage", "member", "retry", "dead_letter", "taken_off", "redriven_as", "caveat", "newer_caveat", "filter_error", "is_discarded")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -527,6 +527,7 @@ class RecordInGroup(_message.Message):
     CAVEAT_FIELD_NUMBER: _ClassVar[int]
     NEWER_CAVEAT_FIELD_NUMBER: _ClassVar[int]
     FILTER_ERROR_FIELD_NUMBER: _ClassVar[int]
+    IS_DISCARDED_FIELD_NUMBER: _ClassVar[int]
     group: str
     stage: RecordStage
     member: str
@@ -537,7 +538,8 @@ class RecordInGroup(_message.Message):
     caveat: RecordCaveat
     newer_caveat: RecordCaveat
     filter_error: str
-    def __init__(self, group: _Optional[str] = ..., stage: _Optional[_Union[RecordStage, str]] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[Retry, _Mapping]] = ..., dead_letter: _Optional[_Union[RetryPlace, _Mapping]] = ..., taken_off: bool = ..., redriven_as: _Optional[_Union[RetryPlace, _Mapping]] = ..., caveat: _Optional[_Union[RecordCaveat, str]] = ..., newer_caveat: _Optional[_Union[RecordCaveat, str]] = ..., filter_error: _Optional[str] = ...) -> None: ...
+    is_discarded: bool
+    def __init__(self, group: _Optional[str] = ..., stage: _Optional[_Union[RecordStage, str]] = ..., member: _Optional[str] = ..., retry: _Optional[_Union[Retry, _Mapping]] = ..., dead_letter: _Optional[_Union[RetryPlace, _Mapping]] = ..., taken_off: bool = ..., redriven_as: _Optional[_Union[RetryPlace, _Mapping]] = ..., caveat: _Optional[_Union[RecordCaveat, str]] = ..., newer_caveat: _Optional[_Union[RecordCaveat, str]] = ..., filter_error: _Optional[str] = ..., is_discarded: bool = ...) -> None: ...
 
 class DiagnoseGroupRequest(_message.Message):
     __slots__ = ("name",)
@@ -546,7 +548,7 @@ class DiagnoseGroupRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class Diagnosis(_message.Message):
-    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status", "retention_used", "paused_at_us")
+    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status", "retention_used", "paused_at_us", "stalled_members", "holding_members")
     class RetentionUsedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -575,6 +577,8 @@ class Diagnosis(_message.Message):
     STATUS_FIELD_NUMBER: _ClassVar[int]
     RETENTION_USED_FIELD_NUMBER: _ClassVar[int]
     PAUSED_AT_US_FIELD_NUMBER: _ClassVar[int]
+    STALLED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    HOLDING_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     bottleneck: Bottleneck
     lag: int
     waiting: int
@@ -596,7 +600,9 @@ class Diagnosis(_message.Message):
     status: RecordStatus
     retention_used: _containers.ScalarMap[str, float]
     paused_at_us: int
-    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., retention_used: _Optional[_Mapping[str, float]] = ..., paused_at_us: _Optional[int] = ...) -> None: ...
+    stalled_members: _containers.RepeatedScalarFieldContainer[str]
+    holding_members: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., retention_used: _Optional[_Mapping[str, float]] = ..., paused_at_us: _Optional[int] = ..., stalled_members: _Optional[_Iterable[str]] = ..., holding_members: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DeadLetterFilter(_message.Message):
     __slots__ = ("group", "origin_topic", "error_contains", "key", "from_us", "to_us", "offsets", "partition")

@@ -4,8 +4,9 @@ import json
 
 import pytest
 
-from holdfast import GroupDefinition, Nack, ParkRecord, Retry
+from holdfast import GroupDefinition, Nack, ParkRecord, Retry, connect_sync
 from holdfast.errors import UnavailableError
+from holdfast.testing import TestBus
 from tests.docs.mistakes import PAGE
 from tests.support.advice import printed_commands, recipe
 
@@ -213,3 +214,58 @@ def test_a_backlog_limit_applies_until_the_paused_workers_have_stopped(shop):
     shop.test.kill(*shop.test.members)
     shop.test.advance(180)
     assert [it.state for it in shop.bus.topic("orders").backlogs] == ["no members"]
+
+
+@pytest.mark.parametrize("is_replay", [False, True])
+def test_a_wait_that_times_out_leads_to_the_busy_worker(shop, is_replay):
+    clock = shop.test.clock
+    shop.publish("orders", 1)
+    if is_replay:
+        shop.received("billing")
+        shop.bus.start_replay("fix", "billing", start="earliest")
+
+    @shop.test.subscriber("orders", group="billing", ordering="key", on_replay="run")
+    async def bill(order: dict):
+        await clock.sleep(60)
+
+    shop.test.advance(10)
+    (look,) = printed_commands(shop.run("group pause billing --wait --timeout 200ms", status=1))
+    (member,) = shop.bus.group("billing").members
+    assert f"in flight at worker {member.name or member.id}" in shop.run(look).out
+    shop.test.advance(60)
+    assert "in flight" not in shop.run(look).out
+
+
+def test_a_wait_does_not_undo_an_early_resume(shop, monkeypatch):
+    async def resume(bus, *_):
+        await bus.resume_group("billing")
+        return []
+
+    monkeypatch.setattr("holdfast.operations.pauses.pause_warnings", resume)
+    assert "somebody has resumed" in shop.run("group pause billing --wait", status=1).err
+    assert shop.bus.group("billing").paused_at is None
+
+
+def test_unpause_resumes(shop):
+    shop.bus.pause_group("billing")
+    assert shop.run("group unpause billing").out == "resumed billing\n"
+
+
+@pytest.mark.parametrize("earlier", [0, 2])
+def test_a_test_bus_pauses_a_handler_that_has_not_run_yet(earlier):
+    bus, handled = connect_sync("testbus:1", lazy=True), []
+
+    @bus.subscriber("orders", group="billing", ordering="key", retry=Retry(attempts=2), dead_letter="dead")
+    def bill(order: int):
+        handled.append(order)
+
+    with TestBus(bus) as test:
+        for order in range(earlier):
+            test.publish("orders", order, "ada")
+        bus.pause_group("billing", wait=True)
+        test.publish("orders", earlier, "ada")
+        test.advance(60)
+        assert handled == []
+        test.resume_group("billing")
+        test.settle()
+        assert handled == list(range(earlier + 1))

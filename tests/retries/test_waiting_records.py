@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from holdfast import GroupDefinition, Nack, Retry
-from holdfast.errors import AlreadySettledError, FailedPreconditionError
+from holdfast.errors import AlreadySettledError, FailedPreconditionError, LimitExceededError
 from tests.support.advice import printed_commands, recipe
 
 TASKS = "build/common-tasks.md"
@@ -127,3 +127,22 @@ def test_a_discard_names_the_group_that_may_still_handle_the_record(commands):
     commands.bus.receive("postman", definition=GroupDefinition(topics="mails"))
     done = commands("group discard postman mails[0]@0 --yes")
     assert "group postman may still handle it" in done.out + done.err
+
+
+def test_where_calls_a_record_discarded_only_if_that_is_certain(shop):
+    for offset in (3, 5):
+        shop.bus.discard_record("billing", ("orders", 0, offset))
+    assert "unknown" not in shop.run("where orders[0]@5").out
+    shop.received("billing")
+    outcomes = [shop.bus.find_record("orders", 0, offset).groups[0].outcome for offset in range(2, 7)]
+    assert outcomes == ["done", "discarded", "unknown", "discarded", "done"]
+
+
+def test_a_discard_reaches_only_so_far_past_the_oldest_unsettled_record(shop):
+    bound = 1_048_576
+    shop.bus.publish_many("orders", [b""] * bound, timeout=120)
+    shop.bus.discard_record("billing", ("orders", 0, bound - 1))
+    with pytest.raises(LimitExceededError, match="settle the oldest first"):
+        shop.bus.discard_record("billing", ("orders", 0, bound))
+    shop.bus.discard_record("billing", ("orders", 0, 0))
+    shop.bus.discard_record("billing", ("orders", 0, bound))

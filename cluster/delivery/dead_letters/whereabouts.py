@@ -57,6 +57,7 @@ class Whereabouts(NamedTuple):
         sought_at: the log index of the seek that brought the record again, or 0. An older letter is outdated.
         caveats: why a settled record without a dead letter may not have been handled; the first one counts.
         filter_error: why the present filter fails on the record.
+        is_discarded: the first caveat is a discard, and that discard is certain.
     """
 
     settled: bool
@@ -66,6 +67,7 @@ class Whereabouts(NamedTuple):
     sought_at: int = 0
     caveats: tuple[groups_pb2.RecordCaveat, ...] = ()
     filter_error: str = ""
+    is_discarded: bool = False
 
 
 _REMOVED = Whereabouts(settled=True, caveats=(groups_pb2.RECORD_CAVEAT_RECORD_REMOVED,))
@@ -135,6 +137,9 @@ def find(
     if matches is None or (dead is not None and is_from_erase(record.record.value, record.record.headers)):
         caveats.append(groups_pb2.RECORD_CAVEAT_DELETION)
     if flow_row.discarded_first <= place.offset < flow_row.discarded_end:
+        # A flow stores one range around all its discards, so only the ends of that range are certain.
+        is_end = place.offset in (flow_row.discarded_first, flow_row.discarded_end - 1)
+        found = found._replace(is_discarded=is_end and not caveats)
         caveats.append(groups_pb2.RECORD_CAVEAT_DISCARDED)
     is_deleted = definition.dead_letter_topic and dead is None
     if is_deleted or _may_predate(about.dead_letter_changed_at, flow_row, record):

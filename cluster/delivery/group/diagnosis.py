@@ -35,6 +35,8 @@ MOST_ROWS = 20_000
 _SAMPLES = 8
 #: A diagnosis shows at most this many bytes of a name.
 _SHOWN = 64
+#: A diagnosis names at most this many members.
+MAX_NAMED = 10
 #: Failing calls count as a general failure only if at least this many records fail, or if the failures have
 #: paused every member. Otherwise the diagnosis blames the single records.
 _FAILING_RECORDS = 3
@@ -160,6 +162,10 @@ def _find_bottleneck(
     behind.sort(key=lambda each: -waiting[each.key])
     found.paused_members = sum(it.paused for it in members)
     found.open_breakers = sum(it.breaker_is_open for it in members)
+    # The leader may not hear of a late call's end, so an idle member that asks for records does not count.
+    stalled = (it for it in members if it.holder.is_stalled and (it.holder.in_flight or not it.holder.takes))
+    if found.lag:
+        found.stalled_members.extend(sorted({it.name for it in stalled})[:MAX_NAMED])
     if found.lag and _judge_failures(found, reader, group, now):
         return found
     late_topics = dict.fromkeys(each.topic for each in partition_lags if each.records)

@@ -80,6 +80,15 @@ def assignment(
     return assignment
 
 
+def overrun_notice(place: str, max_lease_ms: int) -> bus_pb2.Notice:
+    """Tell a member that it has held the record at ``place`` for too long."""
+    text = (
+        f"this worker has held {place} for more than the group's max_lease of {max_lease_ms / 1_000:g} s, "
+        "so the record loses an attempt; restart the worker if it hangs"
+    )
+    return bus_pb2.Notice(reason="MAX_LEASE_EXCEEDED", text=text)
+
+
 def pause_notice(group: str, *, is_paused: bool) -> bus_pb2.Notice:
     """Build the notice that an operator has paused or resumed a group."""
     reason = "GROUP_PAUSED" if is_paused else "GROUP_RESUMED"

@@ -43,6 +43,8 @@ def pause(
 
     Example: holdfast group pause billing --wait
     """
+    import asyncio
+
     from holdfast.operations.pauses import pause_warnings
 
     async def work(bus: Client) -> Result:
@@ -55,7 +57,9 @@ def pause(
         if wait:
             if in_flight:
                 note(f"{name} is paused; waiting, because {in_flight_in_words(in_flight)}")
-            group, in_flight = await bus.pause_group(name, wait=True, timeout=timeout or _WAIT_SECONDS), 0
+            # A second `pause_group` would undo a resume that somebody has made since the first.
+            await bus._wait_for_calls(name, asyncio.get_running_loop().time() + (timeout or _WAIT_SECONDS))
+            in_flight = 0
         assert group.paused_at is not None
         waiting = Note(f"to wait for running calls: {shell.command('group pause', name, wait=True)}")
         return Result(

@@ -15,7 +15,7 @@ _OTHERS = (
     ("--limit", "-n"),
     ("--follow", "--watch", "-f", "-w"),
 )
-_VERBS = {"describe": "show", "show": "describe"}
+_VERBS = {"describe": "show", "show": "describe", "unpause": "resume"}
 
 
 def add_synonyms(command: Any) -> None:

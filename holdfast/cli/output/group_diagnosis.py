@@ -19,6 +19,8 @@ def as_dict(found: GroupDiagnosis) -> dict[str, Any]:
         "failing_share": found.failing_share,
         "error": found.error or None,
         **attributes(found, "paused_members open_breakers held_up suspects stuck overdue_seconds status"),
+        "stalled_members": list(found.stalled_members),
+        "holding_members": list(found.holding_members),
         "retention_used": dict(found.retention_used),
         "place": found.place and {"topic": topic, "partition": partition, "offset": offset},
     }

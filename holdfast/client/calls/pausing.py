@@ -10,6 +10,7 @@ from holdfast.client.model.inputs import to_text
 from holdfast.client.model.times import Duration, to_seconds
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError
 from holdfast.text.pauses import in_flight_in_words
+from holdfast.text.shell import command
 from holdfast.v1 import groups_pb2
 from holdfast.v1.methods import Groups
 
@@ -84,7 +85,7 @@ class PauseCalls(Calls):
             if now() + _POLL_S >= deadline:
                 raise DeadlineExceededError(
                     f"group {name!r} stays paused, but {in_flight_in_words(records)}; wait again, or stop "
-                    "the worker if its call hangs",
+                    f"the worker if its call hangs; `{command('group describe', name)}` names that worker",
                     metadata={"group": name},
                 )
             await asyncio.sleep(_POLL_S)

@@ -75,6 +75,8 @@ class GroupDiagnosis:
         status: for "record", the status of the record at ``place``, as in ``StuckRecord``.
         retention_used: each topic in which an unsettled record has used half of the retention, by age or by
             size, with the used share, the worst first. A group that is catching up has none.
+        stalled_members: up to ten busy members that have finished no call since they exceeded ``max_lease``.
+        holding_members: for "paused", up to ten members that still hold records.
     """
 
     group: str
@@ -99,6 +101,8 @@ class GroupDiagnosis:
     status: RecordStatus | None = None
     retention_used: tuple[tuple[str, float], ...] = ()
     paused_at: datetime | None = None
+    stalled_members: tuple[str, ...] = ()
+    holding_members: tuple[str, ...] = ()
 
     @property
     def more_workers_help(self) -> bool:
@@ -113,11 +117,16 @@ class GroupDiagnosis:
         """
         if self.paused_at is not None:
             wait = f"{counted(self.waiting, 'record')} {'waits' if self.waiting == 1 else 'wait'}"
-            return f"{paused_since(self.paused_at)}; {wait} for `{command('group resume', self.group)}`"
+            held = (
+                f"; records are in flight at {_workers(self.holding_members)}" if self.holding_members else ""
+            )
+            return f"{paused_since(self.paused_at)}; {wait} for `{command('group resume', self.group)}`{held}"
         has_failed = self.bottleneck == "resting" and (self.error or self.open_breakers)
         suspects = f"; {self.suspects_in_words()}" if self.suspects else ""
         if self.failing_share or self.bottleneck == "failing" or has_failed:
             return _failures(self) + suspects
+        if self.stalled_members:
+            return f"{self.stall_in_words()}; restart a worker whose call hangs{suspects}"
         cause = _cause(self, definition)
         # Suspects take precedence over a rate limit, because any delivery briefly seems to use that limit up.
         if suspects and self.bottleneck in ("none", "record", "delivery", "rate limit"):
@@ -137,6 +146,11 @@ class GroupDiagnosis:
             return ""
         topic, share = self.retention_used[0]
         return f"a record has used {share:.0%} of the retention of {topic}, and the group is not catching up"
+
+    def stall_in_words(self) -> str:
+        """Name the workers whose calls may hang."""
+        verb = "has" if len(self.stalled_members) == 1 else "have"
+        return f"{_workers(self.stalled_members)} {verb} exceeded max_lease, and finished no call since"
 
     def suspects_in_words(self) -> str:
         """Say how many records are being checked after crashes."""
@@ -192,7 +206,13 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
         status=RECORD_STATUSES.get(message.status),
         retention_used=tuple(sorted(message.retention_used.items(), key=lambda it: (-it[1], it[0]))),
         paused_at=moment(message.paused_at_us) if message.paused_at_us else None,
+        stalled_members=tuple(message.stalled_members),
+        holding_members=tuple(message.holding_members),
     )
+
+
+def _workers(names: tuple[str, ...]) -> str:
+    return ("worker " if len(names) == 1 else "workers ") + ", ".join(readable(it.encode()) for it in names)
 
 
 def _failures(found: GroupDiagnosis) -> str:

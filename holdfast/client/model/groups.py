@@ -348,6 +348,7 @@ class RecordInGroup:
         redriven_as: topic, partition and offset of the copy that a redrive appended to the same topic.
         caveat: why the group might not have handled a "done" record, or why ``redriven_as`` might be missing.
         filter_error: if the filter failed on the record, the cause and what to do.
+        is_discarded: the caveat "discarded" is certain. A call that had begun may still have finished.
     """
 
     group: str
@@ -359,17 +360,23 @@ class RecordInGroup:
     redriven_as: tuple[str, int, int] | None = None
     caveat: Caveat | None = None
     filter_error: str = ""
+    is_discarded: bool = field(default=False, compare=False)
 
     @property
     def outcome(self) -> str:
-        """Return ``stage``, but a caveat turns "done" into "filtered", "failed", "missed" or "unknown"."""
+        """Return ``stage``, unless a "done" record has a caveat.
+
+        The outcome is then "filtered", "failed", "missed", "discarded" or "unknown".
+        """
         if self.stage != "done" or self.caveat is None:
             return self.stage
-        return _CERTAIN_OUTCOMES.get(self.caveat, "unknown")
+        return "discarded" if self.is_discarded else _CERTAIN_OUTCOMES.get(self.caveat, "unknown")
 
     @property
     def caveat_in_words(self) -> str:
         """Return what the caveat means; empty without one."""
+        if self.is_discarded:
+            return "an operator has discarded it"
         words = "" if self.caveat is None else _CAVEAT_WORDS[self.caveat]
         return f"{words}: {self.filter_error}" if self.caveat == "filter failed" else words
 
@@ -574,6 +581,7 @@ def from_found(found: groups_pb2.FindRecordResponse) -> FoundRecord:
                 _from_place(each.redriven_as),
                 _CAVEATS.get(each.newer_caveat) or _CAVEATS.get(each.caveat),
                 each.filter_error,
+                each.is_discarded,
             )
             for each in found.groups
         ),

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.group.diagnosis import diagnose
-from holdfast.cluster.delivery.group.in_flight import count_in_flight
+from holdfast.cluster.delivery.group.diagnosis import MAX_NAMED, diagnose
+from holdfast.cluster.delivery.group.in_flight import count_in_flight, holding_members
 from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
@@ -52,6 +52,8 @@ class GroupDiagnosisService(Service):
         group = live.groups.get(name)
         with self._store.read() as reader:
             found = diagnose(reader, name, group, live.now, self._bridge.stamp_us())
+            if found.paused_at_us:
+                found.holding_members.extend(holding_members(reader, name, live.groups, MAX_NAMED))
         found.retention_used.update(
             {it.topic: it.share for it in self._node.retention_risks if (it.kind, it.name) == ("group", name)}
         )
