@@ -458,7 +458,7 @@ class Engine:
             before = clock()
             core.persist_store()
             flushed = True
-            core.outbox.release(core.term)
+            core.sender.release(core.term)
             flush_s = clock() - before
         core.tick()
 
@@ -479,7 +479,7 @@ class Engine:
             took = clock() - before
             flush_s += took
             requests.queue_clock.flushed(took, before)
-        core.outbox.release(core.term)
+        core.sender.release(core.term)
         if flushed:
             requests.queue_clock.flushes.append(flush_s)
         if flushed and core.leading and core.roster.alone:

@@ -12,11 +12,11 @@ from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, LATEST, level, mark_store
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import StorageError
-from holdfast.storage import configuration, incarnation, journal, membership
+from holdfast.storage import configuration, incarnation, journal, rejoin_state
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.incarnation import Incarnation
-from holdfast.storage.membership import Membership
 from holdfast.storage.port import Reader, Writer
+from holdfast.storage.rejoin_state import Membership
 
 #: Existing client releases ignore a leader whose term is lower than a term that they have seen. So a new
 #: history skips this many terms, far more than the old history can have used meanwhile.
@@ -46,7 +46,7 @@ def examine(r: Reader, node_id: str) -> Survivor:
     meta = journal.read_meta(r)
     notes = configuration.read_notes(r)
     members = tuple(configuration.read_founders(r) or ())
-    learner = membership.read(r) is not Membership.JOINED
+    learner = rejoin_state.read(r) is not Membership.JOINED
     if notes:
         newest = Configuration.decode(notes[-1].content)
         members = tuple(member.node_id for member in newest.members)
@@ -120,7 +120,7 @@ def _alone(own: Member, level_before: int, history: bytes) -> Configuration:
 
 
 def _begin(w: Writer, own: Member, number: int, min_term: int = 0) -> None:
-    membership.write(w, Membership.JOINED)
+    rejoin_state.write(w, Membership.JOINED)
     configuration.write_founders(w, [own.node_id])
     # Mark the directory as created at the latest level: its name is new, so no older release has used it.
     incarnation.write(w, Incarnation(own.directory, 0, LATEST))

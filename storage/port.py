@@ -51,7 +51,7 @@ class Table(Enum):
     FLOWS = "flows"  # flows.py: group, topic, partition -> fence, owner, what is settled and waits
     ACKS = "acks"  # acks.py: group, topic, partition, chunk -> bits of what is settled above the offset
     RETRIES = "retries"  # retries.py: group, topic, partition, offset -> attempts, due time, errors
-    MEMBERS = "members"  # members.py: group, member -> its name and grace
+    MEMBERS = "members"  # group_members.py: group, member -> its name and grace
     MARKS = "marks"  # idempotency.py: topic, digest of an idempotency key -> where its record is
     MARK_AGES = "mark_ages"  # idempotency.py: expiry, topic, digest
     CURSORS = "cursors"  # cursors.py: where sweeps stopped, and counts

@@ -9,10 +9,10 @@ from holdfast.chaos.sim.cluster import SimCluster, SimNode
 from holdfast.cluster.configuration import Configuration, Member, founding
 from holdfast.cluster.levels import FIRST
 from holdfast.errors import StorageError
-from holdfast.storage import journal, membership
+from holdfast.storage import journal, rejoin_state
 from holdfast.storage.configuration import read_notes
-from holdfast.storage.membership import Membership
 from holdfast.storage.port import Reader
+from holdfast.storage.rejoin_state import Membership
 
 
 class Census:
@@ -60,7 +60,7 @@ class Census:
         """Whether a node that lost its disk still has to learn what it promised, or to be let vote again."""
         if self.committed.level == FIRST:
             # On the disk, not only known: a power cut must not take it back.
-            return membership.read(node.store.durable_view()) is not Membership.JOINED
+            return rejoin_state.read(node.store.durable_view()) is not Membership.JOINED
         member = self.committed.member(node.node_id)
         if member is None:
             return False

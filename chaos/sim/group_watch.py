@@ -8,7 +8,7 @@ from holdfast.chaos.checker.delivery_events import Owner, Reshaped
 from holdfast.chaos.checker.history import History, Violation
 from holdfast.chaos.sim.cluster import SimCluster, SimNode
 from holdfast.cluster.commands import decode_entry
-from holdfast.storage import flows, groups, journal, members, topics
+from holdfast.storage import flows, group_members, groups, journal, topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -87,7 +87,7 @@ class GroupWatch:
             Reshaped(
                 group=group,
                 generation=row.generation,
-                members=members.ids(reader, group),
+                members=group_members.ids(reader, group),
                 owners=[
                     Owner(names[topic_id], partition, flow.owner, flow.fence)
                     for topic_id, partition, flow in flows.scan(reader, group)

@@ -38,7 +38,7 @@ class Answers:
             core = self._core
             replies, self._replies = self._replies, {}
             for origin, batch in replies.items():
-                core.outbox.send(origin, core.envelope.forward_replies(core.term, batch))
+                core.sender.send(origin, core.envelope.forward_replies(core.term, batch))
         if self._answered:
             self._queue.release(self._answered)
             self._answered.clear()
@@ -94,7 +94,7 @@ class Answers:
             self._completed.append(Completed(read.token, None, error, 0))
         else:
             core = self._core
-            core.outbox.send(
+            core.sender.send(
                 read.origin, core.envelope.read_index_reply(core.term, read.request_id, 0, error)
             )
 

@@ -40,6 +40,7 @@ from holdfast.cluster.raft.disk_reads import DiskReads
 from holdfast.cluster.raft.election import PreVote
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.following import Following
+from holdfast.cluster.raft.frame_sender import FrameSender
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
 from holdfast.cluster.raft.lag_meter import LagMeter
@@ -58,7 +59,6 @@ from holdfast.cluster.raft.membership.roster import Roster, removed
 from holdfast.cluster.raft.membership.succession import Succession
 from holdfast.cluster.raft.membership.versions import Versions
 from holdfast.cluster.raft.messages import PeerFrame
-from holdfast.cluster.raft.outbox import Outbox
 from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.shipping import Shipper
@@ -106,7 +106,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         self.emit = emit
         self.journal = StoreJournal(store, settings.cache_bytes)
         self.disk_reads = DiskReads(store, threads, transport.wake)
-        self.outbox = Outbox(transport, hold=cures.hold_until_durable)
+        self.sender = FrameSender(transport, hold=cures.hold_until_durable)
         self.envelope = messages.Envelope(rng.getrandbits(63) | 1)
         self.transport = transport
         #: The other members, and any connected peers that are not members.

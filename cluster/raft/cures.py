@@ -11,7 +11,8 @@ the stock classes, and that ours have it no more. Comments in this folder name f
 4.  A snapshot that does not load is acknowledged as if it had: ``snapshots.py``.
 5.  A crash between snapshot and trim clears the whole journal: log and state are in one store,
     ``journal.py``.
-6.  Log, term and vote are never fsynced: ``journal.py``; acks and votes wait for the commit, ``outbox.py``.
+6.  Log, term and vote are never fsynced: ``journal.py``; acks and votes wait for the commit,
+    ``frame_sender.py``.
 7.  A kill during compaction loses entries: ``journal.py``.
 8.  The journal has no checksums, and at most 4 GiB: ``journal.py``.
 9.  The leader counts its own copy before that is durable: ``Applying._cap_commit``.

@@ -104,7 +104,7 @@ class Following(RaftParts):
             unread=self.settings.batch_interval > 0 and not self.host.has_readers(),
             unlinked=self.roster.unlinked(),
         )
-        self.outbox.hold(follower.node_id, reply, ack=verdict.success)
+        self.sender.hold(follower.node_id, reply, ack=verdict.success)
 
     def _knows_configurations(self, append: peer_pb2.AppendEntries, commands: Sequence[bytes]) -> bool:
         """Tell whether this release can follow every configuration that an append brings."""
@@ -125,7 +125,7 @@ class Following(RaftParts):
         if term < current:
             if self.cures.answer_stale_leader:
                 reply = self.envelope.append_reply(current, success=False, damage=self.damage)
-                self.outbox.hold(follower.node_id, reply)
+                self.sender.hold(follower.node_id, reply)
             return False
         if not self.histories.may_follow(follower, now) or not self.versions.may_follow(follower, frame):
             return False
@@ -166,7 +166,7 @@ class Following(RaftParts):
             joining=self.rejoin.joining,
             damage=self.damage,
         )
-        self.outbox.hold(node_id, reply)
+        self.sender.hold(node_id, reply)
 
     def note_leader(self, follower: Follower, term: int, claimed_commit: int = 0) -> None:
         """Tell PySyncObj who leads, without changing the log or the commit index.

@@ -57,7 +57,7 @@ class Forwarding:
             if not batch:
                 break
             requests = [(self.new_id(), proposal.op) for proposal in batch]
-            if not core.outbox.send(leader, core.envelope.forward(core.term, requests)):
+            if not core.sender.send(leader, core.envelope.forward(core.term, requests)):
                 # The frame was not sent, so it is safe to retry when the link has room.
                 waiting.extendleft(reversed(batch))
                 self.blocked_until = now + ASK_AGAIN

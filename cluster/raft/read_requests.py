@@ -65,7 +65,7 @@ class ReadRequests:
             self._reads.confirmed.append((index, read))
         else:
             core = self._core
-            core.outbox.send(read.origin, core.envelope.read_index_reply(core.term, read.request_id, index))
+            core.sender.send(read.origin, core.envelope.read_index_reply(core.term, read.request_id, index))
 
     def round_answered(self) -> None:
         if self._reads.rounds:
@@ -84,7 +84,7 @@ class ReadRequests:
         if not reads:
             return True
         core = self._core
-        if core.outbox.send(leader, core.envelope.read_index_request(core.term, request_id)):
+        if core.sender.send(leader, core.envelope.read_index_request(core.term, request_id)):
             self._reads.asked[request_id] = Asked(leader, reads)
             return True
         self._reads.fresh.extendleft(reversed(reads))

@@ -291,7 +291,7 @@ class Repair:
             request.term = core.journal.term(request.index) or 0
         else:
             request.index_key = wanted.key
-        core.outbox.send(peer.node_id, core.envelope.row_request(core.term, request))
+        core.sender.send(peer.node_id, core.envelope.row_request(core.term, request))
 
     def _may_go_on(self, wanted: _Wanted) -> bool:
         """Report that no peer supplied a row in time, and tell whether to keep asking."""
@@ -365,7 +365,7 @@ class Repair:
             reply = peer_pb2.RowReply(id=request.id)
         if reply.found:
             self.counters.given += 1
-        core.outbox.send(follower.node_id, core.envelope.row_reply(core.term, reply))
+        core.sender.send(follower.node_id, core.envelope.row_reply(core.term, reply))
 
     def _find_entry(self, request: peer_pb2.RowRequest, reply: peer_pb2.RowReply) -> None:
         core = self._core

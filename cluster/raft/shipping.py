@@ -197,9 +197,9 @@ class Shipper:
             # Copy the frame before changing it, because other followers may share it.
             frame = core.with_leaderships(follower, copy(frame))
         if item.commands:
-            went = core.outbox.send_append(follower.node_id, frame, item.commands)
+            went = core.sender.send_append(follower.node_id, frame, item.commands)
         else:
-            went = core.outbox.send(follower.node_id, frame)
+            went = core.sender.send(follower.node_id, frame)
         if not went:
             return False
         follower.sent_round = core.round
@@ -250,6 +250,6 @@ class Shipper:
         if pause_ms:
             frame.append.pause_ms = pause_ms
         core.with_leaderships(follower, frame)
-        if core.skips_heartbeat(follower) or core.outbox.send(follower.node_id, frame):
+        if core.skips_heartbeat(follower) or core.sender.send(follower.node_id, frame):
             follower.sent_round = core.round
             follower.sent_commit = commit

@@ -225,7 +225,7 @@ class Snapshots:
             stamp_us=sending.stamp_us if last else 0,
         )
         frame = core.with_leaderships(follower, core.envelope.snapshot_chunk(core.term, chunk))
-        if not core.outbox.send(follower.node_id, frame):
+        if not core.sender.send(follower.node_id, frame):
             return False
         follower.sent_round = core.round
         follower.sent_commit = core.commit_index
@@ -237,7 +237,7 @@ class Snapshots:
         if sending is not None:
             chunk.snapshot_id = sending.snapshot_id
         frame = core.with_leaderships(follower, core.envelope.snapshot_chunk(core.term, chunk))
-        if core.skips_heartbeat(follower) or core.outbox.send(follower.node_id, frame):
+        if core.skips_heartbeat(follower) or core.sender.send(follower.node_id, frame):
             follower.sent_round = core.round
             follower.sent_commit = core.commit_index
 
@@ -368,7 +368,7 @@ class Snapshots:
         if self._receiving is not None and self._receiving.snapshot_id == chunk.snapshot_id:
             reply.next_offset = self._receiving.next_offset
             self._receiving.received_at = now
-        core.outbox.hold(follower.node_id, core.envelope.snapshot_reply(core.term, reply))
+        core.sender.hold(follower.node_id, core.envelope.snapshot_reply(core.term, reply))
 
     def _take(self, follower: Follower, chunk: peer_pb2.SnapshotChunk, reply: peer_pb2.SnapshotReply) -> None:
         core = self._core

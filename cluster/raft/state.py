@@ -19,10 +19,10 @@ from holdfast.cluster.raft import messages
 from holdfast.cluster.raft.cures import Cures
 from holdfast.cluster.raft.disk_reads import DiskReads
 from holdfast.cluster.raft.followers import Follower
+from holdfast.cluster.raft.frame_sender import FrameSender
 from holdfast.cluster.raft.host import Host, MachineLike
 from holdfast.cluster.raft.journal import StoreJournal
 from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, Command, PeerFrame
-from holdfast.cluster.raft.outbox import Outbox
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.voter_identity import OwnDirectory
 from holdfast.cluster.results import Role
@@ -68,7 +68,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     journal: StoreJournal
     disk_reads: DiskReads
     transport: Transport
-    outbox: Outbox
+    sender: FrameSender
     envelope: messages.Envelope
     followers: dict[str, Follower]
     #: The engine sets these fields when it checks the free space. ``no_room`` makes a follower refuse

@@ -58,7 +58,7 @@ class Voting(RaftParts):
             self.emit(events.ElectionStarted(term, True))
         for follower in self.roster.voters:
             if follower.connected:
-                self.outbox.send(
+                self.sender.send(
                     follower.node_id,
                     self.envelope.vote_request(
                         self._SyncObj__raftCurrentTerm,
@@ -90,7 +90,7 @@ class Voting(RaftParts):
                 wait = 0.05 + 0.1 * self.rng.random()
                 self._SyncObj__raftElectionDeadline = max(self._SyncObj__raftElectionDeadline, now + wait)
             # Send the reply after the flush: a founder may grant a pre-vote only once it is durably a voter.
-            self.outbox.hold(
+            self.sender.hold(
                 follower.node_id,
                 self.envelope.vote_reply(current, for_term=request.term, granted=granted, pre_vote=True),
             )
@@ -104,7 +104,7 @@ class Voting(RaftParts):
         ):
             # Tell an outdated candidate the current term, or repeat a vote whose reply was lost.
             granted = request.term == current and self._up_to_date(request)
-            self.outbox.hold(
+            self.sender.hold(
                 follower.node_id, self.envelope.vote_reply(current, for_term=request.term, granted=granted)
             )
             return
@@ -171,10 +171,10 @@ class Voting(RaftParts):
                     last_term=message["last_log_term"],
                     transfer=self._transfer_asked,
                 )
-                self.outbox.hold(node.id, frame)
+                self.sender.hold(node.id, frame)
         elif kind == "response_vote":
             frame = self.envelope.vote_reply(message["term"], for_term=message["term"], granted=True)
-            self.outbox.hold(node.id, frame)
+            self.sender.hold(node.id, frame)
         else:
             raise InternalError(f"PySyncObj sent a message of type {kind}")
         return True

@@ -7,7 +7,7 @@ from google.protobuf.message import DecodeError
 from holdfast.cluster import group_definition
 from holdfast.cluster.group_definition import Definition
 from holdfast.errors import UnknownGroupError
-from holdfast.storage import flow_keys, flows, groups, members, retries, topics
+from holdfast.storage import flow_keys, flows, group_members, groups, retries, topics
 from holdfast.storage.damage import inconsistent
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.groups import GroupRow
@@ -89,12 +89,12 @@ def unknown_group(name: str) -> UnknownGroupError:
 
 def dropped_topics(reader: Reader, group: groups_pb2.Group) -> list[str]:
     """Return the topics and patterns that a group's members name, but the group does not read."""
-    named = {name for _, row in members.scan(reader, group.name) for name in row.topics}
+    named = {name for _, row in group_members.scan(reader, group.name) for name in row.topics}
     return group_definition.sources_of(group.definition).lacks(named) if named else []
 
 
 def _add_members(reader: Reader, found: groups_pb2.Group) -> None:
-    for member, row in members.scan(reader, found.name):
+    for member, row in group_members.scan(reader, found.name):
         found.members.add(
             id=member, name=row.name, fixed=row.fixed, grace_ms=row.grace_ms, joined_at_us=row.joined_at_us
         ).topics.extend(row.topics)
@@ -105,7 +105,7 @@ def _add_partitions(reader: Reader, found: groups_pb2.Group) -> None:
     name = found.name
     floors = {(each.topic_id, each.partition): each.offset for each in groups.offsets(reader, name)}
     rows = {(topic_id, partition): row for topic_id, partition, row in flows.scan(reader, name)}
-    living = set(members.ids(reader, name))
+    living = set(group_members.ids(reader, name))
     names: dict[int, str | None] = {}
     found_flows: list[tuple[str, tuple[int, int], int, FlowRow]] = []
     for topic_id, partition in sorted(floors.keys() | rows.keys()):

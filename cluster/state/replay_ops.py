@@ -29,7 +29,7 @@ from holdfast.errors import (
     InvalidArgumentError,
     UnavailableError,
 )
-from holdfast.storage import definitions, groups, members
+from holdfast.storage import definitions, group_members, groups
 from holdfast.storage.definitions import Kind
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Table, Writer
@@ -93,8 +93,8 @@ def cancel_replay(context: EntryContext, op: log_pb2.CancelReplayOp) -> log_pb2.
     replay = _checked(w, op.name, op.checked_group)
     if stored(groups.read(w, replay.group) or GroupRow()).replay == replay.name:
         _set_latest(w, replay.group, "")
-    for member in members.ids(w, replay.hidden_group):
-        members.delete(w, replay.hidden_group, member)
+    for member in group_members.ids(w, replay.hidden_group):
+        group_members.delete(w, replay.hidden_group, member)
     groups.forget(w, replay.hidden_group)
     definitions.delete(w, Kind.REPLAY, replay.name)
     context.groups_changed |= {replay.group, replay.hidden_group}

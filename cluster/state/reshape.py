@@ -13,9 +13,9 @@ from holdfast.cluster.state.missed import note_move
 from holdfast.cluster.state.seek import note_restart, notes_first_position
 from holdfast.common.feature_levels import RECEIVED_REPLAYS
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError, StaleGroupError, UnavailableError
-from holdfast.storage import flows, groups, members, partitions, topics
+from holdfast.storage import flows, group_members, groups, partitions, topics
+from holdfast.storage.group_members import MemberRow
 from holdfast.storage.groups import CommittedOffset, GroupRow
-from holdfast.storage.members import MemberRow
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
 
@@ -49,10 +49,10 @@ def reshape(context: EntryContext, op: log_pb2.ReshapeOp) -> log_pb2.OpResult:
     opened = _opened(context, op)
 
     for leaving in op.leave:
-        members.delete(w, name, leaving)
+        group_members.delete(w, name, leaving)
     for joining in op.join:
         joined = MemberRow(joining.name, joining.fixed, joining.grace_ms, context.time_us)
-        members.write(w, name, joining.id, replace(joined, topics=tuple(joining.topics)))
+        group_members.write(w, name, joining.id, replace(joined, topics=tuple(joining.topics)))
     generation = max(row.generation + 1, context.index)
     for change in op.owners:
         flow = flows.read(w, name, change.topic_id, change.partition)
@@ -77,11 +77,11 @@ def hold(context: EntryContext, op: log_pb2.HoldOp) -> log_pb2.OpResult:
     """
     if context.level < RECEIVED_REPLAYS.level or not replay_of(op.group):
         check_group_name(op.group)
-    row = members.read(context.w, op.group, check_member_id(op.member, field="member"))
+    row = group_members.read(context.w, op.group, check_member_id(op.member, field="member"))
     if row is None:
         raise UnavailableError(f"member {op.member!r} has left group {op.group!r}; retry")
     lease = op.lease.SerializeToString(deterministic=True) if op.lease.records else b""
-    members.write(context.w, op.group, op.member, replace(row, lease=lease))
+    group_members.write(context.w, op.group, op.member, replace(row, lease=lease))
     return log_pb2.OpResult()
 
 
@@ -96,7 +96,7 @@ def _check_members(context: EntryContext, op: log_pb2.ReshapeOp) -> None:
     joining = {check_member_id(each.id, field="join") for each in op.join}
     if len(joining) != len(op.join):
         raise InvalidArgumentError("a member joins twice", metadata={"field": "join"})
-    before = set(members.ids(w, op.group))
+    before = set(group_members.ids(w, op.group))
     after = (before - set(op.leave)) | joining
     growth = len(after) - len(before)
     if growth > 0:
@@ -104,7 +104,7 @@ def _check_members(context: EntryContext, op: log_pb2.ReshapeOp) -> None:
             raise too_many(
                 f"group {op.group!r} would have {len(after)} members", limits.max_members_per_group
             )
-        total = members.count(w) + growth
+        total = group_members.count(w) + growth
         if total > limits.max_members:
             raise too_many(f"all groups together would have {total} members", limits.max_members)
     for change in op.owners:

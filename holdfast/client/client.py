@@ -39,9 +39,9 @@ from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.scope import Scope
-from holdfast.client.handlers.solo import THIS_PROCESS, Process
 from holdfast.client.handlers.starting import Starter
 from holdfast.client.handlers.subscriber import Around
+from holdfast.client.handlers.suspects import THIS_PROCESS, Process
 from holdfast.client.model.clock import Clock
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.health import ClientHealth
@@ -59,9 +59,9 @@ from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.feature_level import level_of
 from holdfast.client.transport.survey import Survey
+from holdfast.common.argument_copies import snapshot
 from holdfast.common.coroutines import mark_coroutine_function
 from holdfast.common.opening import OPENER
-from holdfast.common.snapshots import snapshot
 from holdfast.contexts.file import find
 from holdfast.contexts.target import FileName, Target
 from holdfast.errors import ClosedError

@@ -12,7 +12,7 @@ from copy import copy
 from typing import Any, TypeVar, cast
 from weakref import WeakKeyDictionary
 
-from holdfast.common.collector import CollectorPause
+from holdfast.common.gc_pause import CollectorPause
 from holdfast.conditions.expression import Expression
 from holdfast.conditions.stepwise import Pieces
 from holdfast.conditions.subject import Subject, TooLongError

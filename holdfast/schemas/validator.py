@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import jsonschema_rs
 import msgspec
 
-from holdfast.common.collector import CollectorPause
+from holdfast.common.gc_pause import CollectorPause
 from holdfast.schemas.cost import MAX_STEPS, Cost
 from holdfast.schemas.documents import parse, refused, subschemas
 from holdfast.schemas.scalars import COMBINED, DECIMAL, DECIMAL_OR_NAN

@@ -12,9 +12,9 @@ from collections.abc import Collection
 from holdfast.cluster.configuration import Configuration
 from holdfast.errors import DataDirectoryError
 from holdfast.rpc.settings import Settings
-from holdfast.storage import configuration, journal, membership
-from holdfast.storage.membership import Membership
+from holdfast.storage import configuration, journal, rejoin_state
 from holdfast.storage.port import Store
+from holdfast.storage.rejoin_state import Membership
 
 
 def must_wait(settings: Settings, store: Store) -> bool:
@@ -25,7 +25,7 @@ def must_wait(settings: Settings, store: Store) -> bool:
         # Only log entries show that the broker has joined. A stored term does not, because an empty broker
         # learns a term from any peer, even from a site that has replaced this broker's site.
         has_entries = journal.read_meta(reader).last_index > journal.FIRST_BASE_INDEX
-        if settings.join_only and not has_entries and membership.read(reader) is not Membership.JOINED:
+        if settings.join_only and not has_entries and rejoin_state.read(reader) is not Membership.JOINED:
             return True
         # A broker that restarts early in its first copy of the log does not know the founders yet. It must
         # wait, instead of assuming that `members` lists them.

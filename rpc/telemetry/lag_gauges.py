@@ -17,7 +17,7 @@ from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_view import stored
 from holdfast.errors import UnknownGroupError
 from holdfast.rpc.telemetry.gauges import DeadLetters, GroupLag, GroupMembers, GroupsMoment
-from holdfast.storage import groups, members, topics
+from holdfast.storage import group_members, groups, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Store, Table
 
@@ -244,6 +244,6 @@ def _dead_letter_topic(definition: bytes) -> str:
 def _members(reader: Reader) -> dict[str, int]:
     """Count the members of each group that has any."""
     counts: dict[str, int] = {}
-    for name, _, _ in members.scan_all(reader):
+    for name, _, _ in group_members.scan_all(reader):
         counts[name] = counts.get(name, 0) + 1
     return counts

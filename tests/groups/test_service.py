@@ -10,9 +10,9 @@ import pytest
 from holdfast.cluster.commands import encode_op
 from holdfast.errors import NoLeaderError
 from holdfast.records import encode_batch
-from holdfast.storage import acks, flow_keys, flows, groups, members, retries
+from holdfast.storage import acks, flow_keys, flows, group_members, groups, retries
 from holdfast.storage.flows import FlowRow
-from holdfast.storage.members import MemberRow
+from holdfast.storage.group_members import MemberRow
 from holdfast.storage.retries import NEVER_US, RetryRow, State
 from holdfast.v1 import bus_pb2, groups_pb2, log_pb2, topics_pb2
 from tests.support.rpc_fakes import Served, error_of, make_engine
@@ -234,11 +234,11 @@ async def test_a_deletion_takes_as_many_steps_as_it_needs() -> None:
         for offset in range(600):
             retries.write(w, flow, offset, RetryRow(1, 0, State.WAITING, 1, 1))
         flows.write(w, "g", 1, 0, FlowRow(retrying=600))
-        members.write(w, "g", "m", MemberRow("", False, 0, 0))
+        group_members.write(w, "g", "m", MemberRow("", False, 0, 0))
         served.engine.store.commit()
         deletion = groups_pb2.DeleteGroupRequest(name="g")
         assert (await refused(served.groups.DeleteGroup(deletion)))[0] == "FAILED_PRECONDITION"
-        members.delete(w, "g", "m")
+        group_members.delete(w, "g", "m")
         before = served.engine.index
         await served.groups.DeleteGroup(deletion)
         assert served.engine.index - before == 3

@@ -13,11 +13,11 @@ from typing import Any, Literal
 import pytest
 
 from holdfast.client.handlers import hooks as hooks_module
-from holdfast.client.handlers.calls import SideCalls
 from holdfast.client.handlers.core import RunnerCore
 from holdfast.client.handlers.job import Assign, Leave, Revoke
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.shared_member import combine
+from holdfast.client.handlers.side_calls import SideCalls
 from holdfast.client.handlers.subscriber import Handler, subscriber
 from holdfast.client.model.events import Assigned, Revoking
 from holdfast.client.model.types import Record

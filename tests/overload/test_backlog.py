@@ -18,8 +18,8 @@ from holdfast.rpc.overload import backlog
 from holdfast.rpc.overload.backlog import Backlogs, Pressure, pause_ms
 from holdfast.rpc.overload.backlog_view import describe_backlogs
 from holdfast.rpc.overload.backlog_watch import ABSENT_S
-from holdfast.storage import configuration, journal, members, partitions, topics
-from holdfast.storage.members import MemberRow
+from holdfast.storage import configuration, group_members, journal, partitions, topics
+from holdfast.storage.group_members import MemberRow
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -79,11 +79,11 @@ class Cluster:
         self.do(log_pb2.Op(settle=op))
 
     def join(self, member: str) -> None:
-        members.write(self.store.writer(), "g", member, MemberRow("", False, 0, 1))
+        group_members.write(self.store.writer(), "g", member, MemberRow("", False, 0, 1))
         self.store.commit()
 
     def leave(self, member: str) -> None:
-        members.delete(self.store.writer(), "g", member)
+        group_members.delete(self.store.writer(), "g", member)
         self.store.commit()
 
 

@@ -119,7 +119,7 @@ def test_a_follower_acks_before_it_applies() -> None:
     engine = follower.engine
     assert engine is not None
     order: list[str] = []
-    stock_apply, stock_send = engine.core.machine.apply, engine.core.outbox._transport.send
+    stock_apply, stock_send = engine.core.machine.apply, engine.core.sender._transport.send
 
     def apply(writer: Writer, index: int, entry: bytes) -> AppliedLike:
         order.append(f"apply {index}")
@@ -131,7 +131,7 @@ def test_a_follower_acks_before_it_applies() -> None:
         return stock_send(node_id, frame)
 
     engine.core.machine.apply = apply  # type: ignore[method-assign]
-    engine.core.outbox._transport.send = send  # type: ignore[method-assign]
+    engine.core.sender._transport.send = send  # type: ignore[method-assign]
     first = sim.publish(b"1")
     assert first.done is not None
     # Its append tells the follower that the first is committed: it is acked, then the first is applied.

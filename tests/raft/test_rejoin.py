@@ -11,9 +11,9 @@ from holdfast.chaos.sim.storm import SHORT_LOG
 from holdfast.cluster import events
 from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.cures import ALL
-from holdfast.storage import membership
-from holdfast.storage.membership import Membership
+from holdfast.storage import rejoin_state
 from holdfast.storage.port import Table
+from holdfast.storage.rejoin_state import Membership
 from holdfast.v1 import peer_pb2
 
 CARELESS = dataclasses.replace(ALL, joining_does_not_vote=False)
@@ -39,7 +39,7 @@ def wiped(sim: SimCluster, node_id: str) -> None:
 
 
 def mark_of(node: SimNode) -> Membership | None:
-    return membership.read(node.store.writer())
+    return rejoin_state.read(node.store.writer())
 
 
 def others(sim: SimCluster, *without: str) -> list[str]:
@@ -409,7 +409,7 @@ def test_stores_of_earlier_versions_count_as_joined() -> None:
     for node_id in sim.ids:
         sim.crash(node_id)
         writer = sim.nodes[node_id].store.writer()
-        writer.delete(Table.META, membership.KEY)
+        writer.delete(Table.META, rejoin_state.KEY)
         sim.nodes[node_id].store.commit()
     for node_id in sim.ids:
         assert not core_of(sim.start(node_id)).rejoin.joining

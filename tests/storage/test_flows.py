@@ -10,7 +10,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from holdfast.errors import StorageError
-from holdfast.storage import acks, bits, cursors, flow_keys, flows, groups, idempotency, members, retries
+from holdfast.storage import (
+    acks,
+    bits,
+    cursors,
+    flow_keys,
+    flows,
+    group_members,
+    groups,
+    idempotency,
+    retries,
+)
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table, Writer
 
@@ -104,15 +114,15 @@ def test_rows_of_different_groups_stay_apart() -> None:
             for offset in (1, 9, 300):
                 row = retries.RetryRow(1, 0, retries.State.WAITING, offset, 0)
                 retries.write(w, flow, offset, row)
-        members.write(w, group, "m", members.MemberRow(group, False, 5, 6))
+        group_members.write(w, group, "m", group_members.MemberRow(group, False, 5, 6))
     assert [(t, p, f.owner) for t, p, f in flows.scan(w, "g")] == [(1, 0, "g"), (1, 1, "g")]
     assert [found[:3] for found in acks.scan_group(w, "g")] == [(1, p, c) for p in (0, 1) for c in (0, 2, 5)]
     assert [found[:3] for found in retries.scan_group(w, "gg")] == [
         (1, p, o) for p in (0, 1) for o in (1, 9, 300)
     ]
-    assert [(member, row.name) for member, row in members.scan(w, "gg")] == [("m", "gg")]
-    assert [found[:2] for found in members.scan_all(w)] == [("g", "m"), ("h", "m"), ("gg", "m")]
-    assert [found[:2] for found in members.scan_all(w, after=("g", "m"))] == [("h", "m"), ("gg", "m")]
+    assert [(member, row.name) for member, row in group_members.scan(w, "gg")] == [("m", "gg")]
+    assert [found[:2] for found in group_members.scan_all(w)] == [("g", "m"), ("h", "m"), ("gg", "m")]
+    assert [found[:2] for found in group_members.scan_all(w, after=("g", "m"))] == [("h", "m"), ("gg", "m")]
     flow = flow_keys.flow_key("g", 1, 0)
     assert flow_keys.split(flow + b"rest") == ("g", 1, 0, b"rest")
     assert acks.drop(w, flow, 10, below=5) == 2
@@ -210,7 +220,7 @@ def test_a_group_row_grows_only_when_the_group_is_defined() -> None:
     ("table", "key", "read"),
     [
         (Table.FLOWS, flow_keys.flow_key("g", 1, 0), lambda w: flows.read(w, "g", 1, 0)),
-        (Table.MEMBERS, flow_keys.group_prefix("g") + b"m", lambda w: members.read(w, "g", "m")),
+        (Table.MEMBERS, flow_keys.group_prefix("g") + b"m", lambda w: group_members.read(w, "g", "m")),
         (Table.RETRIES, b"f" + bytes(8), lambda w: retries.read(w, b"f", 0)),
         (Table.ACKS, b"f" + bytes(8), lambda w: acks.read(w, b"f", 0)),
         (Table.MARKS, bytes(4) + b"d" * 16, lambda w: idempotency.read(w, 0, b"d" * 16, 0)),

@@ -26,7 +26,7 @@ from holdfast.cluster.state.machine import StateMachine
 from holdfast.common.offset_runs import ranges_from, ranges_of, runs_of_ranges
 from holdfast.errors import HoldfastError, OutcomeUnknownError
 from holdfast.records import decode_batch, encode_batch
-from holdfast.storage import acks, bits, flow_keys, flows, groups, journal, members, partitions, retries
+from holdfast.storage import acks, bits, flow_keys, flows, group_members, groups, journal, partitions, retries
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Reader
@@ -292,7 +292,7 @@ class World:
             return what(reader)
 
     def members(self) -> list[str]:
-        return [member for member, _ in self.read(lambda r: list(members.scan(r, GROUP)))]
+        return [member for member, _ in self.read(lambda r: list(group_members.scan(r, GROUP)))]
 
     def owners(self, topic: str = "t") -> dict[int, str]:
         living = self.members()

@@ -13,7 +13,7 @@ from holdfast.cluster.commands import decode_entry, encode_entry, encode_op
 from holdfast.cluster.state import later_fields
 from holdfast.errors import StorageError
 from holdfast.records import encode_batch
-from holdfast.storage import flows, groups, members, partitions, producers, topics
+from holdfast.storage import flows, group_members, groups, partitions, producers, topics
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2, log_pb2, topics_pb2
 
@@ -298,7 +298,7 @@ class RandomLog:
         group = self._group()
         row = groups.read(self._reader(), group)
         generation = 0 if row is None else row.generation
-        present = members.ids(self._reader(), group)
+        present = group_members.ids(self._reader(), group)
         op = log_pb2.ReshapeOp(
             group=group,
             expected=3 if self._is_odd() else generation,

@@ -9,9 +9,9 @@ from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.telemetry import lag_gauges
 from holdfast.rpc.telemetry.gauges import DeadLetters, GroupMembers, GroupsMoment
 from holdfast.rpc.telemetry.lag_gauges import LagGauges
-from holdfast.storage import flow_keys, flows, groups, lineage, members, retries
+from holdfast.storage import flow_keys, flows, group_members, groups, lineage, retries
 from holdfast.storage.flows import FlowRow
-from holdfast.storage.members import MemberRow
+from holdfast.storage.group_members import MemberRow
 from holdfast.storage.retries import RetryRow, State
 from holdfast.v1 import bus_pb2, groups_pb2, topics_pb2
 from tests.support.rpc_fakes import Served, make_engine
@@ -44,7 +44,7 @@ async def put(served: Served, name: str, *topics: str) -> None:
 
 def join(served: Served, group: str, *ids: str) -> None:
     for member in ids:
-        members.write(served.engine.store.writer(), group, member, MemberRow("", False, 1_500, 1))
+        group_members.write(served.engine.store.writer(), group, member, MemberRow("", False, 1_500, 1))
     served.engine.store.commit()
 
 

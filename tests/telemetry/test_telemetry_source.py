@@ -20,8 +20,8 @@ from holdfast.rpc.telemetry.gauges import (
     TopicSize,
     TopicsMoment,
 )
-from holdfast.storage import configuration, members
-from holdfast.storage.members import MemberRow
+from holdfast.storage import configuration, group_members
+from holdfast.storage.group_members import MemberRow
 from holdfast.v1 import bus_pb2, groups_pb2, records_pb2, topics_pb2
 from tests.support.clocks import pass_time
 from tests.support.rpc_fakes import Served, make_engine
@@ -73,7 +73,7 @@ async def test_backlogs_of_topics_that_limit_them() -> None:
         await served.bus.Publish(bus_pb2.PublishRequest(topic="t", records=[records_pb2.Record(value=b"x")]))
         status = served.engine.status()
         assert read(served, status).topics.backlogs == (), "without members it holds up nobody"
-        members.write(writer, "g", "m", MemberRow("", False, 0, 1))
+        group_members.write(writer, "g", "m", MemberRow("", False, 0, 1))
         served.engine.store.commit()
         assert read(served, status).topics.backlogs == (BacklogUse("t", "g", 0.25),)
         (shown,) = (await served.topics.GetTopic(topics_pb2.GetTopicRequest(name="t"))).backlogs

@@ -33,10 +33,10 @@ from holdfast.storage import (
     erasures,
     flow_keys,
     flows,
+    group_members,
     groups,
     idempotency,
     journal,
-    members,
     partitions,
     quotas,
     references,
@@ -165,7 +165,7 @@ def _groups(writer: Writer) -> None:
     retries.write(
         writer, flow, 2, retries.RetryRow(2, 1, retries.State.WAITING, START_US + 9, START_US, 5, errors)
     )
-    members.write(writer, "h", "member-1", members.MemberRow("worker", True, 30_000, START_US))
+    group_members.write(writer, "h", "member-1", group_members.MemberRow("worker", True, 30_000, START_US))
     idempotency.write(writer, 1, b"d" * 16, idempotency.IdempotencyEntry(START_US + 60, 1, 0))
     idempotency.write_transaction(writer, b"t" * 16, START_US + 60, b"answer")
     cursors.add_idempotency_entries(writer, 1, 1)

@@ -10,7 +10,7 @@ from holdfast.cluster.delivery.group.stuck import member_name
 from holdfast.cluster.delivery.membership.members import Seat
 from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.replay_view import find_replay
-from holdfast.storage import groups, members
+from holdfast.storage import group_members, groups
 from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2, log_pb2
 
@@ -25,7 +25,9 @@ def count_in_flight(reader: Reader, name: str, live: Mapping[str, LiveGroup]) ->
     """
     about, names = _with_replay(reader, name)
     records = sum(_leased(live[each]) for each in names if each in live)
-    is_known = records > 0 or all(_is_up_to_date(live.get(each), members.ids(reader, each)) for each in names)
+    is_known = records > 0 or all(
+        _is_up_to_date(live.get(each), group_members.ids(reader, each)) for each in names
+    )
     return groups_pb2.InFlight(records=records if is_known else None, paused=about.paused_at_us > 0)
 
 

@@ -23,7 +23,7 @@ from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.names import live_group
 from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, LimitExceededError, NotDeliveredError, UnavailableError
-from holdfast.storage import members
+from holdfast.storage import group_members
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 from holdfast.v1 import bus_pb2
@@ -457,7 +457,7 @@ class LiveGroups:
         """Scan the next member rows left by an earlier leader, and set timers for the end of their grace."""
         try:
             with self._context.read() as reader:
-                rows = list(islice(members.scan_all(reader, self._scanned), _STEP))
+                rows = list(islice(group_members.scan_all(reader, self._scanned), _STEP))
         except DamagedRowError as damage:
             # Stop the scan. A group that the scan has missed is still loaded when a member joins it.
             self._scanning = False

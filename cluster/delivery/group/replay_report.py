@@ -6,7 +6,7 @@ from holdfast.cluster.delivery.group.live_groups import LiveGroups
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.replay_view import ReplayProgress, StoredReplay, progress_of
-from holdfast.storage import groups, members
+from holdfast.storage import group_members, groups
 from holdfast.storage.port import Reader
 from holdfast.v1 import replays_pb2 as pb
 
@@ -35,7 +35,7 @@ def describe_replay(
     found.definition.rate = row.rate
     if progress.remaining:
         found.state = pb.REPLAY_STATE_PAUSED if row.paused else pb.REPLAY_STATE_RUNNING
-        found.members = len(members.ids(reader, replay.hidden_group))
+        found.members = len(group_members.ids(reader, replay.hidden_group))
         found.retrying = progress.retrying
     counts = stored(groups.read(reader, replay.hidden_group) or groups.GroupRow())
     if row.counted:
@@ -80,7 +80,7 @@ def _reasons(
 ) -> list[str]:
     reasons = []
     if found.state == pb.REPLAY_STATE_RUNNING and not found.members:
-        if members.ids(reader, replay.group):
+        if group_members.ids(reader, replay.group):
             reasons.append(
                 f"no worker of group {replay.group} has joined the replay yet. If that lasts, check that a "
                 'handler has on_replay=, such as on_replay="run", or that a call of Receive has takes_replays'

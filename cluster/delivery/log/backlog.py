@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from holdfast.cluster.delivery.log.lag import Key, LagReader
 from holdfast.cluster.state.backlog_limits import BacklogLimit, from_stored
-from holdfast.storage import groups, members
+from holdfast.storage import group_members, groups
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 
@@ -59,7 +59,7 @@ class BacklogReading:
                 self._finish(Backlog(limit, exists=False))
                 continue
             if self._now is None:
-                seated = next(members.scan(reader, limit.group), None) is not None
+                seated = next(group_members.scan(reader, limit.group), None) is not None
                 self._now = Backlog(limit, exists=True, has_members=seated)
             for lag in lags.group(limit.group, self._after, only=self._topic):
                 waiting = lag.records - lag.parked

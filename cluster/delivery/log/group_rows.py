@@ -15,8 +15,8 @@ from holdfast.cluster.group_definition import Definition, to_message
 from holdfast.cluster.state.group_positions import indexed_start
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.errors import LimitExceededError, UnknownTopicError
-from holdfast.storage import acks, archive, flows, groups, members, partitions, retries, topics
-from holdfast.storage.members import MemberRow
+from holdfast.storage import acks, archive, flows, group_members, groups, partitions, retries, topics
+from holdfast.storage.group_members import MemberRow
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
 from holdfast.storage.topics import TopicRow
@@ -81,7 +81,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
     by_partition = {
         (each.topic_id, each.partition): StoredFlow(each.offset) for each in groups.offsets(reader, name)
     }
-    seated = list(members.scan(reader, name))
+    seated = list(group_members.scan(reader, name))
     living = {member for member, _ in seated}
     for topic_id, partition, flow in flows.scan(reader, name):
         flow_rows = by_partition.get((topic_id, partition))

@@ -13,7 +13,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.log.group_rows import GroupRows, StoredFlow
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.group_definition import Definition
-from holdfast.storage.members import MemberRow
+from holdfast.storage.group_members import MemberRow
 from holdfast.v1 import log_pb2
 
 

@@ -11,7 +11,7 @@ from holdfast.cluster.names import ReplayId, check_name, check_replay_name
 from holdfast.common.offset_runs import ranges_of
 from holdfast.errors import InvalidArgumentError, LimitExceededError, ProtocolVersionError
 from holdfast.settings.groups import MAX_HANDLER_NAMES
-from holdfast.storage.members import MAX_MEMBER_BYTES, cut_name
+from holdfast.storage.group_members import MAX_MEMBER_BYTES, cut_name
 from holdfast.v1 import bus_pb2
 
 #: The supported protocol versions: 0 for clients without leases, and the current one.

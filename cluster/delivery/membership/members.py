@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from holdfast.cluster.delivery.membership.sessions import Session
-from holdfast.storage.members import MemberRow
+from holdfast.storage.group_members import MemberRow
 from holdfast.v1 import log_pb2
 
 

@@ -120,7 +120,7 @@ class HandOver:
             return self._attempt.successor_id
         for voter in self._candidates(node_id):
             if core.match_index(voter) == core.journal.last_index:
-                core.outbox.send(voter.node_id, core.envelope.timeout_now(core.term))
+                core.sender.send(voter.node_id, core.envelope.timeout_now(core.term))
                 self._hold(successor_id=voter.node_id)
                 return voter.node_id
         return None

@@ -89,9 +89,9 @@ from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.raft.messages import PeerFrame
 from holdfast.cluster.raft.state import RaftState
 from holdfast.errors import FailedPreconditionError, UnavailableError
-from holdfast.storage import membership
+from holdfast.storage import rejoin_state
 from holdfast.storage.journal import FIRST_BASE_INDEX
-from holdfast.storage.membership import Membership
+from holdfast.storage.rejoin_state import Membership
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +110,7 @@ class Rejoin:
         self._core = core
         self._roster = roster
         with core.store.read() as reader:
-            found = membership.read(reader)
+            found = rejoin_state.read(reader)
         #: True until the first transaction on the engine's thread stores the membership state.
         self._unmarked = found is None
         self._membership = found or Membership.NEW
@@ -229,7 +229,7 @@ class Rejoin:
 
     def _ask(self, follower: Follower) -> None:
         core = self._core
-        core.outbox.send(follower.node_id, core.envelope.join_query(core.term, core.envelope.boot_id))
+        core.sender.send(follower.node_id, core.envelope.join_query(core.term, core.envelope.boot_id))
 
     def on_reply(self, follower: Follower, frame: PeerFrame, now: float) -> None:
         """Handle a member's reply. The caller has already adopted a higher term in it."""
@@ -298,7 +298,7 @@ class Rejoin:
 
     def _mark(self, mark: Membership) -> None:
         self._membership = mark
-        membership.write(self._core.store.writer(), mark)
+        rejoin_state.write(self._core.store.writer(), mark)
         # Votes and acks must wait until the mark is durable.
         self._core.journal.needs_commit = True
 
@@ -319,4 +319,4 @@ class Rejoin:
             joined=not self.joining,
             commit_index=core.commit_index if core.ready_to_read else 0,
         )
-        core.outbox.hold(follower.node_id, reply)
+        core.sender.hold(follower.node_id, reply)

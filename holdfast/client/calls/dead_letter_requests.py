@@ -16,7 +16,7 @@ from holdfast.client.model.inputs import U32, Key, to_key, to_rate
 from holdfast.client.model.times import Time, moment, moment_us
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.failures import from_result, is_uncertain
-from holdfast.common.snapshots import snapshot
+from holdfast.common.argument_copies import snapshot
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError, UnavailableError
 from holdfast.records import Headers
 from holdfast.v1 import groups_pb2

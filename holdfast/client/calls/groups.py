@@ -30,8 +30,8 @@ from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.feature_level import check_filter_level, check_position_level
 from holdfast.client.transport.group_positions import log_warnings, position_field, read_position
+from holdfast.common.argument_copies import snapshot
 from holdfast.common.group_position import GroupPosition
-from holdfast.common.snapshots import snapshot
 from holdfast.common.time_window import missed_in_words
 from holdfast.errors import InvalidArgumentError, UnknownGroupError
 from holdfast.v1 import groups_pb2

@@ -12,8 +12,8 @@ from holdfast.client.model.groups import RecordPlace, Resolved, RetryingRecord, 
 from holdfast.client.model.monitoring import StuckRecord
 from holdfast.client.model.times import Duration
 from holdfast.client.transport.connection import Tries
+from holdfast.common.argument_copies import snapshot
 from holdfast.common.offset_runs import runs_of
-from holdfast.common.snapshots import snapshot
 from holdfast.errors import AlreadySettledError, InvalidArgumentError
 from holdfast.text.places import parse_place
 from holdfast.v1 import bus_pb2, groups_pb2

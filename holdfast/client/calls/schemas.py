@@ -21,7 +21,7 @@ from holdfast.client.model.positions import PositionInput
 from holdfast.client.model.round_trips import IgnoredFields
 from holdfast.client.model.schemas import SchemaInfo, SchemaProblem, SchemaReport, from_schema_info
 from holdfast.client.model.times import Duration
-from holdfast.common.snapshots import snapshot
+from holdfast.common.argument_copies import snapshot
 from holdfast.conditions.deletions import is_deletion
 from holdfast.errors import (
     FailedPreconditionError,

@@ -8,7 +8,7 @@ from itertools import repeat
 
 from holdfast.client.consuming.record_states import PartitionId
 from holdfast.client.model.types import Acknowledger, Batch, Record, make_record
-from holdfast.common.collector import CollectorPause
+from holdfast.common.gc_pause import CollectorPause
 from holdfast.common.offset_runs import offsets_of
 from holdfast.errors import InternalError
 from holdfast.records import decode_batch

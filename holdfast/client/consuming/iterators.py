@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Itera
 from functools import wraps
 from typing import Any, ParamSpec, TypeVar, cast
 
-from holdfast.common.snapshots import snapshot
+from holdfast.common.argument_copies import snapshot
 from holdfast.errors import FailedPreconditionError
 
 _P = ParamSpec("_P")

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from holdfast.client.consuming.record_states import PartitionId
-from holdfast.client.handlers.calls import SideCalls, set_result
+from holdfast.client.handlers.side_calls import SideCalls, set_result
 from holdfast.client.handlers.timers import Timers
 from holdfast.common.backoff import doubled
 

@@ -9,8 +9,8 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, NoReturn, TypeAlias
 
 from holdfast.client.consuming.record_states import PartitionId
-from holdfast.client.handlers.calls import SideCalls
 from holdfast.client.handlers.context import Context
+from holdfast.client.handlers.side_calls import SideCalls
 from holdfast.client.handlers.timers import Timer, Timers
 from holdfast.errors import FailedPreconditionError
 

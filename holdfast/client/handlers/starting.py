@@ -34,8 +34,8 @@ from holdfast.client.handlers.group_setup import (
 )
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.scope import Scope
-from holdfast.client.handlers.solo import Process
 from holdfast.client.handlers.subscriber import Handler, Options
+from holdfast.client.handlers.suspects import Process
 from holdfast.client.model.events import Disconnected, ReplayOffered, SubscriptionEvent, Welcomed
 from holdfast.client.model.groups import from_definition
 from holdfast.client.model.types import Record, TopicInfo

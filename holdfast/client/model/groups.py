@@ -18,10 +18,10 @@ from holdfast.client.model.positions import TimeBasis, to_position, with_basis
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.routes import RecordInRoute, RouteInfo, from_record_in_route
 from holdfast.client.model.times import Duration, moment, seconds_of
+from holdfast.common.argument_copies import snapshot
 from holdfast.common.group_position import GroupPosition, as_group_position
 from holdfast.common.missed import group_missed_in_words
 from holdfast.common.pattern_letters import skipped_in_words
-from holdfast.common.snapshots import snapshot
 from holdfast.conditions import Condition
 from holdfast.conditions.failures import Failures
 from holdfast.errors import InvalidArgumentError

@@ -24,7 +24,7 @@ from weakref import WeakSet
 
 from holdfast.client.process import grpc_core, poller
 from holdfast.client.process.child_signals import CHILD_SIGNALS
-from holdfast.common.collector import CollectorPause
+from holdfast.common.gc_pause import CollectorPause
 from holdfast.errors import FailedPreconditionError
 
 logger = logging.getLogger("holdfast.client.forking")

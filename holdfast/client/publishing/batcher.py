@@ -25,9 +25,9 @@ from holdfast.client.publishing.batches import (
     next_epoch,
 )
 from holdfast.client.publishing.buffer import Buffer
-from holdfast.client.publishing.settlement import OnSettled, Settlement
+from holdfast.client.publishing.sent_batches import OnSettled, Settlement
 from holdfast.codec.wire_format import varint
-from holdfast.common.collector import CollectorPause
+from holdfast.common.gc_pause import CollectorPause
 from holdfast.errors import HoldfastError, InvalidArgumentError, RecordTooLargeError
 from holdfast.records import Compression, Headers
 from holdfast.v1 import bus_pb2

@@ -13,7 +13,7 @@ from typing import Any
 import pyarrow as pa
 
 from holdfast import Batch, Condition, Cut, SyncClient, TopicInfo
-from holdfast.common.snapshots import snapshot
+from holdfast.common.argument_copies import snapshot
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.arrow.rows import OnError, Rows
 from holdfast.integrations.arrow.values import converter_for

@@ -9,7 +9,7 @@ from holdfast.cluster.delivery.group.recalls import is_out_of_reach, may_hold_re
 from holdfast.cluster.delivery.group.state import GroupState
 from holdfast.cluster.names import live_group
 from holdfast.rpc.runtime.node import Node
-from holdfast.storage import groups, members
+from holdfast.storage import group_members, groups
 
 #: Members get this long to answer a recall, so that a group which has given everything back is not named.
 _ANSWER_S, _POLL_S = 0.25, 0.05
@@ -42,7 +42,7 @@ def _holds(state: GroupState, topic_ids: Collection[int]) -> bool:
 def _with_absent_members(node: Node, topic_ids: Collection[int], loaded: Collection[str]) -> set[str]:
     """Return the topics' groups that have members of an earlier leader, of which none has returned."""
     with node.store.read() as reader:
-        names = {name for name, _, _ in members.scan_all(reader) if name not in loaded}
+        names = {name for name, _, _ in group_members.scan_all(reader) if name not in loaded}
         return {
             name for name in names if any(it.topic_id in topic_ids for it in groups.offsets(reader, name))
         }

@@ -37,7 +37,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.find_record import holding_member
 from holdfast.rpc.services.groups.retries import find_place, stored_group
-from holdfast.storage import flow_keys, flows, groups, members, partitions, retries, topics
+from holdfast.storage import flow_keys, flows, group_members, groups, partitions, retries, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
@@ -162,7 +162,7 @@ class ResolveRecordService(Service):
         if group is not None and not group.state.members.empty:
             return is_out_of_reach(group.state)
         with self._store.read() as reader:
-            return next(members.scan(reader, name), None) is not None
+            return next(group_members.scan(reader, name), None) is not None
 
     def _extend(self, plan: _Plan, request: groups_pb2.ResolveRecordRequest) -> list[_Plan]:
         """Add further records to the operation, because the coordinator reloads the group after each one."""

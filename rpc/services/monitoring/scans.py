@@ -19,7 +19,7 @@ from holdfast.cluster.state.route_view import offsets_of, progress_of, scan_rout
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.monitoring.near_pause import near_pause
 from holdfast.rpc.services.monitoring.retention_risks import TopicReader
-from holdfast.storage import groups, members, partitions, topics
+from holdfast.storage import group_members, groups, partitions, topics
 from holdfast.storage.port import Reader, Store
 from holdfast.v1 import groups_pb2, log_pb2
 
@@ -204,7 +204,7 @@ def scan_other_readers(store: Store, scan: Scan[None]) -> Iterator[None]:
 def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
     """Count each group's lag and the dead letters; a group's counter is the number of settled records."""
     with store.read() as reader:
-        seats = Counter(name for name, _, _ in members.scan_all(reader))
+        seats = Counter(name for name, _, _ in group_members.scan_all(reader))
     dead: set[str] = set()
     after = ""
     while True:

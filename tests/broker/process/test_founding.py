@@ -11,7 +11,7 @@ from holdfast.errors import DataDirectoryError
 from holdfast.rpc.process.founding import check_start, must_wait
 from holdfast.rpc.services.admin.cluster_changes import _why_not_waiting
 from holdfast.rpc.settings import Settings, make
-from holdfast.storage import configuration, journal, membership
+from holdfast.storage import configuration, journal, rejoin_state
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.v1.cluster_pb2 import ClusterStatus
@@ -129,7 +129,7 @@ def test_a_restart_during_the_first_copy_makes_no_founder(join_only: bool) -> No
 @pytest.mark.parametrize("empty", [True, False])
 def test_a_forgotten_join_can_be_added_after_the_promoted_site_has_told_its_term(empty: bool) -> None:
     store = used(THREE, term=7, vote=None)
-    membership.write(store.writer(), membership.Membership.REJOINING)
+    rejoin_state.write(store.writer(), rejoin_state.Membership.REJOINING)
     if not empty:
         journal.append(store.writer(), journal.FIRST_BASE_INDEX + 1, 7, journal.EntryKind.NO_OP, b"")
     store.commit()

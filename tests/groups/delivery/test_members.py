@@ -5,7 +5,7 @@ from __future__ import annotations
 from holdfast.cluster.delivery.membership.hello import Hello
 from holdfast.cluster.delivery.membership.members import Members
 from holdfast.cluster.delivery.membership.sessions import Session
-from holdfast.storage.members import MemberRow
+from holdfast.storage.group_members import MemberRow
 
 REJOIN = 1.5
 

@@ -9,7 +9,7 @@ import pytest
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
 from holdfast.cluster.state.group_view import group_message
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.storage import acks, flow_keys, flows, groups, members, retries
+from holdfast.storage import acks, flow_keys, flows, group_members, groups, retries
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.port import Table
 from holdfast.storage.retries import RetryRow, State
@@ -314,10 +314,10 @@ def test_members_are_bounded(replica: Replica) -> None:
     assert replica.refused(reshape("b", b, join=["1", "2"])) == ("LIMIT_EXCEEDED", {"limit": "4"})
     replica.do(reshape("b", b, join=["1"]))
     a = replica.do(reshape("a", a, join=["3", "4"], leave=["1"])).group.generation
-    assert members.ids(replica.w, "a") == ["2", "3", "4"]
+    assert group_members.ids(replica.w, "a") == ["2", "3", "4"]
     # Who leaves and joins by one operation is a member of this entry on.
     replica.do(reshape("a", a, join=["2"], leave=["2"]))
-    row = members.read(replica.w, "a", "2")
+    row = group_members.read(replica.w, "a", "2")
     assert row is not None
     assert row.joined_at_us == replica.time_us
 

@@ -20,10 +20,10 @@ from holdfast.cluster.raft.host import MachineLike
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.results import Completed, Progress
 from holdfast.errors import HoldfastError
-from holdfast.storage import membership
-from holdfast.storage.membership import Membership
+from holdfast.storage import rejoin_state
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Store, Table, Writer
+from holdfast.storage.rejoin_state import Membership
 from holdfast.v1 import log_pb2, peer_pb2, topics_pb2
 
 from .stock import Clock
@@ -89,7 +89,7 @@ class ListMachine:
 
 def voter_store(store: AnyStore) -> AnyStore:
     """Make an empty store that of a node known to have no past: it votes at once."""
-    membership.write(store.writer(), Membership.JOINED)
+    rejoin_state.write(store.writer(), Membership.JOINED)
     store.commit()
     return store
 

@@ -14,7 +14,8 @@ from holdfast.client.handlers.threads import Threads
 from holdfast.client.handlers.timers import Timers
 from holdfast.common.tasks import retrieve_exception
 
-logger = logging.getLogger(__name__)
+# Users may have configured the logger by this released name.
+logger = logging.getLogger("holdfast.client.handlers.calls")
 
 _THREADS = 4
 #: Holds ``_run`` of the current ``SideCalls``. ``chain`` calls each function through it, because

@@ -21,7 +21,8 @@ from holdfast.client.handlers.timers import Timers
 from holdfast.common.backoff import doubled
 from holdfast.errors import HoldfastError
 
-logger = logging.getLogger(__name__)
+# Users may have configured the logger by this released name.
+logger = logging.getLogger("holdfast.client.handlers.solo")
 
 #: A suspect waits this many seconds for the leader's answer, and at first as long for other calls to end.
 PATIENCE = 10.0

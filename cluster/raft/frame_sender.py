@@ -11,7 +11,7 @@ from holdfast.cluster.ports import Transport
 from holdfast.cluster.raft.messages import PeerFrame
 
 
-class Outbox:
+class FrameSender:
     """Holds frames in order. A success ack replaces the peer's previous one, unless it confirms less."""
 
     def __init__(self, transport: Transport, *, hold: bool = True) -> None:
