@@ -6,7 +6,7 @@ import pytest
 
 from holdfast.chaos.postgres import MISSING, Postgres, find
 
-#: The extra `slow-tests` has asyncpg, and tests/house/test_dependencies.py runs these tests with psycopg2.
+#: The extra `slow-tests` has asyncpg. tests/repository/test_dependencies.py runs these tests with psycopg2.
 OPTIONAL = [pytest.param(name, marks=pytest.mark.slow) for name in ("asyncpg", "psycopg2") if find_spec(name)]
 POSTGRES_DRIVERS = ["psycopg_async", "psycopg", *OPTIONAL]
 

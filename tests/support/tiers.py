@@ -18,7 +18,7 @@ SECONDS_PER_FILE, SECONDS_PER_TEST = 0.03, 0.002
 LONG_SECONDS = 3.0
 E2E_FOLDERS = {"e2e"}
 #: Tests in these folders start real servers, which lose races if they have to wait for a core.
-REAL_TIME_FOLDERS = E2E_FOLDERS | {"docs", "deploy", "house"}
+REAL_TIME_FOLDERS = E2E_FOLDERS | {"docs", "deploy", "repository"}
 _TIMES = pytest.StashKey[dict[str, durations.FileTime]]()
 _QUICK_FILES = pytest.StashKey[set[str]]()
 

@@ -11,7 +11,7 @@ import pytest
 from packaging.version import Version
 
 from tests.docs.guide import blocks
-from tests.house.packaging_kit import commit_sources, run
+from tests.repository.packaging_kit import commit_sources, run
 
 pytestmark = [
     pytest.mark.release,

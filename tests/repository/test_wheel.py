@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from holdfast.chaos.ports import free_ports
-from tests.house.packaging_kit import ROOT, commit_sources, copy_sources, run
+from tests.repository.packaging_kit import ROOT, commit_sources, copy_sources, run
 
 
 def _install(venv: Path, *arguments: str | Path) -> Path:
