@@ -7,8 +7,8 @@ from typing import Any
 
 from holdfast.chaos.sim.planting import Planted, replaced
 from holdfast.client.handlers.verdicts import Policy
-from holdfast.cluster.delivery.group import blame
-from holdfast.cluster.delivery.group.progress import FlowProgress
+from holdfast.cluster.delivery.group.join import blame
+from holdfast.cluster.delivery.group.shared.progress import FlowProgress
 
 
 def _blame_by_guess() -> AbstractContextManager[None]:

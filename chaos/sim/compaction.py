@@ -15,7 +15,7 @@ from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.chaos.sim.world import EPOCH_US
 from holdfast.cluster.compaction.latest import LatestOffsets
 from holdfast.cluster.compaction.planning import Plan, plan_round
-from holdfast.cluster.delivery.group.skipping import Skipping
+from holdfast.cluster.delivery.group.send.skipping import Skipping
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_all
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.records import decode_batch

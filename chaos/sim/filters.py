@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from holdfast.chaos.sim.planting import Planted, replaced
 from holdfast.chaos.sim.workers import Work
 from holdfast.cluster.delivery.fetching.record_filter import RecordFilter
-from holdfast.cluster.delivery.group.skipping import Skipping
+from holdfast.cluster.delivery.group.send.skipping import Skipping
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.conditions.budget import Budget

@@ -6,9 +6,9 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from holdfast.chaos.sim.planting import Planted, replaced
-from holdfast.cluster.delivery.group import recalls
-from holdfast.cluster.delivery.group.notifications import Notifications
-from holdfast.cluster.delivery.group.shared_limits import Limits
+from holdfast.cluster.delivery.group.shared import recalls
+from holdfast.cluster.delivery.group.shared.notifications import Notifications
+from holdfast.cluster.delivery.group.shared.shared_limits import Limits
 from holdfast.v1 import bus_pb2
 
 

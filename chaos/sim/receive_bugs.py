@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager
 
 from holdfast.chaos.sim.planting import Planted, replaced
-from holdfast.cluster.delivery.group import stored_leases
-from holdfast.cluster.delivery.group.late_acks import Handled
+from holdfast.cluster.delivery.group.join import stored_leases
 from holdfast.cluster.delivery.group.live_group import LiveGroup
+from holdfast.cluster.delivery.group.outcomes.late_acks import Handled
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.errors import HoldfastError

@@ -15,8 +15,8 @@ from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.dead_letters.redrive import Found, read_page
-from holdfast.cluster.delivery.group.context import GroupContext, Token
 from holdfast.cluster.delivery.group.live_groups import LiveGroups
+from holdfast.cluster.delivery.group.shared.context import GroupContext, Token
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_all
 from holdfast.cluster.delivery.settings import DeliverySettings

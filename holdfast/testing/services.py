@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from functools import lru_cache
 from typing import NoReturn, cast
 
-from holdfast.cluster.delivery.group.claims import Claim
+from holdfast.cluster.delivery.group.outcomes.claims import Claim
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Completed, EngineStatus, LevelStatus, Progress, Role

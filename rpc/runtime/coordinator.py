@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 from holdfast.cluster.delivery.group.live_group import LiveGroup
-from holdfast.cluster.delivery.group.workload import Workload
+from holdfast.cluster.delivery.group.send.workload import Workload
 from holdfast.cluster.results import Progress, Role
 from holdfast.errors import HoldfastError, NotDeliveredError, UnavailableError
 from holdfast.rpc.forwarding.leader_channel import moved

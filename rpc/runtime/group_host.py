@@ -12,9 +12,9 @@ from typing import Protocol
 
 from holdfast.cluster.commands import check_op
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
-from holdfast.cluster.delivery.group.claims import Claim
-from holdfast.cluster.delivery.group.context import GroupContext, Kind, RequestLoad, Token
 from holdfast.cluster.delivery.group.live_groups import LiveGroups
+from holdfast.cluster.delivery.group.outcomes.claims import Claim
+from holdfast.cluster.delivery.group.shared.context import GroupContext, Kind, RequestLoad, Token
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settings import DeliverySettings

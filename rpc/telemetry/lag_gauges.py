@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, islice
 
-from holdfast.cluster.delivery.group.assessment import Assessment, assess
 from holdfast.cluster.delivery.group.live_group import LiveGroup
-from holdfast.cluster.delivery.group.workload import Workload
+from holdfast.cluster.delivery.group.reports.assessment import Assessment, assess
+from holdfast.cluster.delivery.group.send.workload import Workload
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
 from holdfast.cluster.names import is_hidden
 from holdfast.cluster.ports import Clock

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from holdfast.cluster.archive.status import describe_topic
-from holdfast.cluster.delivery.group.replay_report import describe_replay
+from holdfast.cluster.delivery.group.reports.replay_report import describe_replay
 from holdfast.cluster.results import EngineStatus, Role
 from holdfast.cluster.state.replay_view import scan_replays
 from holdfast.cluster.state.route_view import describe_routes, scan_routes

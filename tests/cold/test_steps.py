@@ -8,7 +8,7 @@ from holdfast.chaos.sim.cold_disk import ColdView
 from holdfast.chaos.sim.disk import EMPTY_DISK
 from holdfast.chaos.sim.plan import Plan
 from holdfast.chaos.sim.sabotage import NONE
-from holdfast.cluster.delivery.group import lease_recovery
+from holdfast.cluster.delivery.group.join import lease_recovery
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.disk_reads import DiskReads
 from holdfast.rpc.access.dead_letters import LetterAccess, is_copy_of_origin

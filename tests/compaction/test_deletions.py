@@ -7,7 +7,7 @@ import json
 import pytest
 
 from holdfast import BacklogLimit, Condition, GroupDefinition, Nack
-from holdfast.cluster.delivery.group import failed_deletions
+from holdfast.cluster.delivery.group.outcomes import failed_deletions
 from holdfast.cluster.erasure import search
 from holdfast.conditions import Subject
 from holdfast.conditions.budget import TURN_WORK, Evaluator

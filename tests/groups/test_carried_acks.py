@@ -8,7 +8,7 @@ import pytest
 
 from holdfast import Nack
 from holdfast.cluster.commands import check_op
-from holdfast.cluster.delivery.group.settle_handler import SettleHandler
+from holdfast.cluster.delivery.group.outcomes.settle_handler import SettleHandler
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state import reshape

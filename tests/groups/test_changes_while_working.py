@@ -13,7 +13,7 @@ from holdfast.chaos.sim.planner import make_plan
 from holdfast.chaos.sim.planting import replaced
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
-from holdfast.cluster.delivery.group.skipping import Skipping
+from holdfast.cluster.delivery.group.send.skipping import Skipping
 from holdfast.cluster.delivery.log.lag import LagReader
 
 SEEDS = (1, 2, 3, 4, 5, 7, 8, 11)

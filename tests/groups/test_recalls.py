@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from holdfast import GroupDefinition, Recalled, Retry, Revoking
-from holdfast.cluster.delivery.group import recalls
-from holdfast.cluster.delivery.group.skipping import Skipping
+from holdfast.cluster.delivery.group.send.skipping import Skipping
+from holdfast.cluster.delivery.group.shared import recalls
 from holdfast.cluster.delivery.partition import flow
 from holdfast.errors import FailedPreconditionError, UnavailableError
 from tests.groups.recall_kit import ALL, GOOD, play

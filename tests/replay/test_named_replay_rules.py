@@ -3,7 +3,7 @@
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.group.replay_report import describe_replay
+from holdfast.cluster.delivery.group.reports.replay_report import describe_replay
 from holdfast.cluster.delivery.log.reading import PartitionRef
 from holdfast.cluster.delivery.log.windows import Window
 from holdfast.cluster.state.replay_view import find_replay

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.group.claims import Claim
+from holdfast.cluster.delivery.group.outcomes.claims import Claim
 from holdfast.errors import (
     HoldfastError,
     from_reason,

@@ -10,9 +10,9 @@ from holdfast.cluster.commands import check_op, encode_entry, encode_op
 from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.group.context import GroupContext, Token
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.live_groups import LiveGroups
+from holdfast.cluster.delivery.group.shared.context import GroupContext, Token
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.membership.hello import Hello, check_start
 from holdfast.cluster.delivery.membership.sessions import Session

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.cluster.delivery.group.workload import Workload
+from holdfast.cluster.delivery.group.send.workload import Workload
 from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.telemetry import lag_gauges
 from holdfast.rpc.telemetry.gauges import DeadLetters, GroupMembers, GroupsMoment

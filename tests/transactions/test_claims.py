@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.group.claims import Claim
+from holdfast.cluster.delivery.group.outcomes.claims import Claim
 from holdfast.errors import (
     AlreadySettledError,
     DeadlineExceededError,

@@ -14,7 +14,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from holdfast.cluster.commands import check_op, encode_op
-from holdfast.cluster.delivery.group.claims import Claim
+from holdfast.cluster.delivery.group.outcomes.claims import Claim
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.common.offset_runs import ranges_of
 from holdfast.errors import (

@@ -16,7 +16,7 @@ from holdfast.storage.port import Reader
 
 
 class Skips(Protocol):
-    """Describes how a group skips records; see ``group/skipping.py``."""
+    """Describes how a group skips records; see ``group/send/skipping.py``."""
 
     def judges(self, flow: Flow, state: PartitionState) -> bool:
         """Tell whether the group may skip unread records, so that each must first be checked (judged)."""

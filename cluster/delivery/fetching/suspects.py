@@ -1,4 +1,4 @@
-"""Chooses the suspects that a member is sent next; ``group/blame.py`` says how records become suspects.
+"""Chooses the suspects that a member is sent next; ``group/join/blame.py`` says how records become suspects.
 
 The narrowest suspects go first, because a record that kills members was part of every loss. So once a suspect
 has been settled, the wider suspects of earlier losses are probably healthy, and their width no longer counts.

@@ -35,24 +35,24 @@ from collections.abc import Iterable, Sequence
 
 from holdfast.cluster.delivery.events import RecordsDelivered
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.group import recalls
-from holdfast.cluster.delivery.group.admission import MemberAdmission
-from holdfast.cluster.delivery.group.answers import ProposalOutcomes
-from holdfast.cluster.delivery.group.claims import Claim
-from holdfast.cluster.delivery.group.context import GroupContext, Kind
-from holdfast.cluster.delivery.group.dead_lettering import DeadLettering
-from holdfast.cluster.delivery.group.late_acks import Handled, settle_late
-from holdfast.cluster.delivery.group.loading import Loading
-from holdfast.cluster.delivery.group.look_ahead import LookAhead
-from holdfast.cluster.delivery.group.notifications import Notifications
-from holdfast.cluster.delivery.group.progress import FlowProgress
-from holdfast.cluster.delivery.group.proposing import Proposing
-from holdfast.cluster.delivery.group.sending import Sending
-from holdfast.cluster.delivery.group.settle_handler import Acks
-from holdfast.cluster.delivery.group.state import GroupState
-from holdfast.cluster.delivery.group.transactions import Transactions
-from holdfast.cluster.delivery.group.unknown_outcomes import UnknownOutcomes
-from holdfast.cluster.delivery.group.workload import Workload
+from holdfast.cluster.delivery.group.join.admission import MemberAdmission
+from holdfast.cluster.delivery.group.outcomes.claims import Claim
+from holdfast.cluster.delivery.group.outcomes.dead_lettering import DeadLettering
+from holdfast.cluster.delivery.group.outcomes.late_acks import Handled, settle_late
+from holdfast.cluster.delivery.group.outcomes.settle_handler import Acks
+from holdfast.cluster.delivery.group.outcomes.transactions import Transactions
+from holdfast.cluster.delivery.group.send.look_ahead import LookAhead
+from holdfast.cluster.delivery.group.send.sending import Sending
+from holdfast.cluster.delivery.group.send.workload import Workload
+from holdfast.cluster.delivery.group.shared import recalls
+from holdfast.cluster.delivery.group.shared.context import GroupContext, Kind
+from holdfast.cluster.delivery.group.shared.notifications import Notifications
+from holdfast.cluster.delivery.group.shared.progress import FlowProgress
+from holdfast.cluster.delivery.group.shared.state import GroupState
+from holdfast.cluster.delivery.group.shared.unknown_outcomes import UnknownOutcomes
+from holdfast.cluster.delivery.group.store.answers import ProposalOutcomes
+from holdfast.cluster.delivery.group.store.loading import Loading
+from holdfast.cluster.delivery.group.store.proposing import Proposing
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settling.backoff import Backoff
 from holdfast.cluster.delivery.settling.pending import Receipt

@@ -9,12 +9,12 @@ from itertools import count, islice
 
 from holdfast.cluster.delivery.events import GroupDiverged
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.group.claims import Claim
-from holdfast.cluster.delivery.group.context import GroupContext, Token
-from holdfast.cluster.delivery.group.late_acks import Handled
 from holdfast.cluster.delivery.group.live_group import LiveGroup
-from holdfast.cluster.delivery.group.partitions import GroupPartition
-from holdfast.cluster.delivery.group.workload import Workload
+from holdfast.cluster.delivery.group.outcomes.claims import Claim
+from holdfast.cluster.delivery.group.outcomes.late_acks import Handled
+from holdfast.cluster.delivery.group.send.workload import Workload
+from holdfast.cluster.delivery.group.shared.context import GroupContext, Token
+from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.hello import Hello
 from holdfast.cluster.delivery.membership.sessions import Session

@@ -30,7 +30,7 @@ class Retry(msgspec.Struct):
     armed: bool = False
     #: The record's tenant, in groups with tenants.
     tenant: int = 0
-    #: A member that holds this suspect may hold at most this many suspects in total. See ``group/blame.py``.
+    #: A member that holds this suspect may hold at most this many suspects in total. See ``join/blame.py``.
     width: int = 0
     #: A member has given the record back since its last failure, in groups with tenants.
     was_given_back: bool = False

@@ -60,7 +60,7 @@ class Charge:
     #: be delivered.
     by_filter: bool = False
     traceback: str = ""
-    #: The width of a record that becomes a suspect; see ``group/blame.py``.
+    #: The width of a record that becomes a suspect; see ``group/join/blame.py``.
     width: int = 0
     #: The member said that ``error`` is only a reason to wait.
     is_planned: bool = False

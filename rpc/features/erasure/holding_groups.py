@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
-from holdfast.cluster.delivery.group.recalls import is_out_of_reach, may_hold_removed
-from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.group.shared.recalls import is_out_of_reach, may_hold_removed
+from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.names import live_group
 from holdfast.rpc.runtime.node import Node
 from holdfast.storage import group_members, groups

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.group.messages import pause_notice
+from holdfast.cluster.delivery.group.shared.messages import pause_notice
 from holdfast.cluster.delivery.membership.join_queue import conflict_of_call
 from holdfast.cluster.group_definition import Definition, Semantics, conflict
 from holdfast.cluster.names import live_group

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import msgspec
 
-from holdfast.cluster.delivery.group.late_acks import Handled
+from holdfast.cluster.delivery.group.outcomes.late_acks import Handled
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.names import replay_of
 from holdfast.rpc.node.status import invalid

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.group.state import GroupState
+from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.replay_share import ReplayShare
 from holdfast.cluster.names import replay_of

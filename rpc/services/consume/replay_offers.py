@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.group.replaying import NO_OFFER
+from holdfast.cluster.delivery.group.shared.replaying import NO_OFFER
 from holdfast.common.feature_levels import RECEIVED_REPLAYS
 from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.v1 import bus_pb2

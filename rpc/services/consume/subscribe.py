@@ -15,7 +15,7 @@ import grpc
 from msgspec.structs import replace
 
 from holdfast.cluster.delivery.events import SessionEnded
-from holdfast.cluster.delivery.group.lease_recovery import claimed_keys
+from holdfast.cluster.delivery.group.join.lease_recovery import claimed_keys
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.results import Progress, Role
 from holdfast.errors import (

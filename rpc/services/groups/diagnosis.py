@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from holdfast.cluster.delivery.group.diagnosis import MAX_NAMED, diagnose
-from holdfast.cluster.delivery.group.in_flight import count_in_flight, holding_members
+from holdfast.cluster.delivery.group.reports.diagnosis import MAX_NAMED, diagnose
+from holdfast.cluster.delivery.group.reports.in_flight import count_in_flight, holding_members
 from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group

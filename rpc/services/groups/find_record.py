@@ -12,7 +12,7 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import (
     find,
     read_record,
 )
-from holdfast.cluster.delivery.group.stuck import member_name
+from holdfast.cluster.delivery.group.reports.stuck import member_name
 from holdfast.cluster.names import check_name, is_hidden
 from holdfast.cluster.routing.trail import RouteTrail
 from holdfast.cluster.state.route_view import StoredRoute, scan_routes

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from holdfast.cluster.delivery.group.replay_report import describe_replay
+from holdfast.cluster.delivery.group.reports.replay_report import describe_replay
 from holdfast.cluster.delivery.log.cuts import Reached
 from holdfast.cluster.delivery.log.group_position import Resolved, resolve
 from holdfast.cluster.delivery.log.lookups import Lookups

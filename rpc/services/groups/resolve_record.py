@@ -13,7 +13,7 @@ from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.dead_letters.record_format import column
 from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, is_settled
 from holdfast.cluster.delivery.events import RecordsDied
-from holdfast.cluster.delivery.group.recalls import is_out_of_reach
+from holdfast.cluster.delivery.group.shared.recalls import is_out_of_reach
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.delivery.settling.pending import Charge

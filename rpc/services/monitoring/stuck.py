@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, read_record
-from holdfast.cluster.delivery.group.stuck import Stuck, find_stuck
+from holdfast.cluster.delivery.group.reports.stuck import Stuck, find_stuck
 from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.cluster.delivery.group.diagnosis import diagnose
+from holdfast.cluster.delivery.group.reports.diagnosis import diagnose
 from holdfast.errors import UnknownGroupError
 from holdfast.v1 import bus_pb2
 from holdfast.v1.groups_pb2 import Bottleneck, Diagnosis

@@ -13,7 +13,7 @@ from holdfast.cluster.delivery.events import (
     RecordsDied,
     RecordsReturned,
 )
-from holdfast.cluster.delivery.group.workload import Workload
+from holdfast.cluster.delivery.group.send.workload import Workload
 from holdfast.v1 import bus_pb2
 from tests.support.live_kit import Client, World, definition
 

@@ -8,8 +8,8 @@ import pytest
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.events import GroupDiverged, GroupRebalanced
-from holdfast.cluster.delivery.group import loading
 from holdfast.cluster.delivery.group.live_group import LiveGroup
+from holdfast.cluster.delivery.group.store import loading
 from holdfast.cluster.delivery.log.group_rows import GroupRows, read_group, read_topics
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.group_definition import Definition

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.delivery.group import lease_recovery
-from holdfast.cluster.delivery.group.settle_handler import MAX_ITEMS
+from holdfast.cluster.delivery.group.join import lease_recovery
+from holdfast.cluster.delivery.group.outcomes.settle_handler import MAX_ITEMS
 from holdfast.cluster.delivery.partition.retrying import Retrying
 from holdfast.cluster.delivery.settling.settling import GONE
 from holdfast.cluster.results import Completed

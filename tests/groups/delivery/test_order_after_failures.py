@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.cluster.delivery.group.late_acks import Handled
+from holdfast.cluster.delivery.group.outcomes.late_acks import Handled
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.errors import OverloadedError
 from holdfast.v1 import bus_pb2
@@ -244,7 +244,7 @@ def test_a_member_that_returns_in_time_keeps_all_records_of_a_key(ordering):
 
 @pytest.mark.parametrize("ordering", [KEY, PARTITION])
 def test_a_member_that_has_lost_nothing_keeps_more_claims_than_the_leader_examines(ordering, monkeypatch):
-    monkeypatch.setattr("holdfast.cluster.delivery.group.claim_order._MOST_CLAIMS", 2)
+    monkeypatch.setattr("holdfast.cluster.delivery.group.join.claim_order._MOST_CLAIMS", 2)
     world, a = group(ordering)
     world.publish("t", 0, b"k1", b"k2", b"k3")
     world.run()

@@ -1,0 +1,1 @@
+"""Admits members, and recovers the leases of those that leave."""

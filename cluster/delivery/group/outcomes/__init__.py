@@ -1,0 +1,1 @@
+"""Takes the outcomes that members report."""

@@ -1,0 +1,1 @@
+"""Describes a group to operators."""

@@ -1,0 +1,398 @@
+"""Says whether more workers would help a group that is behind, or what else holds it up.
+
+The leader looks at its copy of the group at one moment. It counts in a few partitions only, those that are
+furthest behind, so that groups with thousands of partitions and tenants take it no more time.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import NamedTuple
+
+from holdfast.cluster.delivery.group.live_group import LiveGroup
+from holdfast.cluster.delivery.group.reports.assessment import STUCK, Assessment, assess
+from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
+from holdfast.cluster.delivery.log.batch_cache import read_tenants
+from holdfast.cluster.delivery.log.keys import NOBODY
+from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
+from holdfast.cluster.delivery.partition.fair_flow import FairFlow
+from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
+from holdfast.cluster.group_definition import BY_KEY, Ordering
+from holdfast.storage import archive, partitions, retries
+from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.flow_keys import flow_key
+from holdfast.storage.port import Reader
+from holdfast.v1 import groups_pb2
+
+#: A diagnosis examines at most this many partitions, and reads at most ``MOST_ROWS`` rows to find them.
+MOST_PARTITIONS = 8
+MOST_ROWS = 20_000
+#: A diagnosis samples this many batches to find the most common key, and as many records for the most common
+#: error.
+_SAMPLES = 8
+#: A diagnosis shows at most this many bytes of a name.
+_SHOWN = 64
+#: A diagnosis names at most this many members.
+MAX_NAMED = 10
+#: Failing calls count as a general failure only if at least this many records fail, or if the failures have
+#: paused every member. Otherwise the diagnosis blames the single records.
+_FAILING_RECORDS = 3
+_RECENT_SECONDS = 30.0
+#: These bottlenecks say that the running calls are too few, which misleads if all those calls are stuck.
+_OF_CALLS = (
+    groups_pb2.BOTTLENECK_WORKERS,
+    groups_pb2.BOTTLENECK_PARTITIONS,
+    groups_pb2.BOTTLENECK_KEY,
+    groups_pb2.BOTTLENECK_TENANT_LIMIT,
+    groups_pb2.BOTTLENECK_RECORD,
+)
+
+
+class _Cause(NamedTuple):
+    """Describes one reason why records wait.
+
+    Attributes:
+        records: that wait for it.
+        partition, offset: one of them, or the record that they wait for.
+        named_by: what names it: ``BY_KEY`` or a header; empty: the record itself is to be shown.
+    """
+
+    records: int
+    bottleneck: groups_pb2.Bottleneck
+    partition: GroupPartition
+    offset: int
+    named_by: str = ""
+
+
+def diagnose(
+    reader: Reader, name: str, group: LiveGroup | None, now: float, now_us: int = 0
+) -> groups_pb2.Diagnosis:
+    """Find the bottleneck of a group.
+
+    Args:
+        group: None: nobody is a member.
+        now, now_us: the present on the group's clock, and along the log.
+
+    Raises:
+        UnknownGroupError: there is none of this name.
+        DamagedRowError: a row that is needed is damaged.
+    """
+    lag_reader, lags, looked = LagReader(reader), list[FlowLag](), 0
+    assessed: dict[tuple[str, int], Assessment] = {}
+    for each in lag_reader.group(name):
+        lags.append(each)
+        assessed[each.topic, each.key[1]] = assess(lag_reader, each, group, now, now_us)
+        looked += each.looked
+        if looked >= MOST_ROWS:
+            break
+    found = _find_bottleneck(reader, name, group, lags, now, lag_reader.paused_at_us(name))
+    found.stuck = sum(each.stuck for each in assessed.values())
+    found.overdue_seconds = max((each.overdue_seconds for each in assessed.values()), default=0.0)
+    if found.stuck and looked < MOST_ROWS:
+        _blame_stuck(found, assessed, now_us)
+    at_place = assessed.get((found.place.topic, found.place.partition), Assessment({})).records
+    if found.bottleneck == groups_pb2.BOTTLENECK_RECORD and found.place.offset in at_place:
+        found.status = at_place[found.place.offset].status
+    return found
+
+
+def _blame_stuck(
+    found: groups_pb2.Diagnosis, assessed: dict[tuple[str, int], Assessment], now_us: int
+) -> None:
+    """Name the oldest stuck record if no other record waits, or if only stuck records have begun."""
+    records = {
+        (*where, offset): it for where, each in assessed.items() for offset, it in each.records.items()
+    }
+    stuck = {place: it for place, it in records.items() if it.status == STUCK}
+    if any(it.holder for it in stuck.values()):
+        is_cause = found.bottleneck in _OF_CALLS and not any(each.running for each in assessed.values())
+    else:
+        is_cause = found.bottleneck == groups_pb2.BOTTLENECK_RECORD and len(stuck) == len(records)
+    if is_cause:
+        found.bottleneck, found.held_up = groups_pb2.BOTTLENECK_RECORD, found.waiting
+        found.ClearField("name")
+    if is_cause or found.bottleneck == groups_pb2.BOTTLENECK_NONE:
+        oldest = min(stuck, key=lambda place: (stuck[place].since_us(now_us), place))
+        found.place.topic, found.place.partition, found.place.offset = oldest
+
+
+def _find_bottleneck(
+    reader: Reader,
+    name: str,
+    group: LiveGroup | None,
+    partition_lags: list[FlowLag],
+    now: float,
+    paused_at_us: int,
+) -> groups_pb2.Diagnosis:
+    lags = {each.key: each.records for each in partition_lags}
+    found = groups_pb2.Diagnosis(bottleneck=groups_pb2.BOTTLENECK_NONE, lag=sum(lags.values()))
+    if paused_at_us:
+        found.bottleneck, found.paused_at_us = groups_pb2.BOTTLENECK_PAUSED, paused_at_us
+    rows = islice(retries.scan_group(reader, name), MOST_ROWS)
+    found.suspects = min(sum(row.state == retries.State.SUSPECT for *_, row in rows), found.lag)
+    members = [] if group is None else [it for it in group.state.members.sessions.values() if it.welcomed]
+    if group is None or not members:
+        found.waiting = found.lag
+        if found.lag and not paused_at_us:
+            found.bottleneck = groups_pb2.BOTTLENECK_NO_MEMBERS
+        return found
+    work = group.workload
+    found.members, found.handlers, found.busy = len(members), work.handlers, work.busy
+    found.records_per_second = group.state.throughput.per_second(now)
+    if found.records_per_second:
+        # By Little's law, the number of busy handlers equals the rate of records times the seconds per
+        # record.
+        found.seconds_per_record = work.busy / found.records_per_second
+    # Prefetched records count as waiting if the handlers are busy or partitions have owners. Otherwise a free
+    # handler is about to start them.
+    prefetched = 0
+    if group.state.owned or _are_busy(found):
+        prefetched = sum(max(0, it.holder.in_flight - it.holder.concurrency) for it in members)
+    found.waiting = max(found.lag - work.in_flight + prefetched, 0)
+    if paused_at_us:
+        return found
+    waiting = {
+        each.key: lags.get(each.key, 0) - (each.leased if prefetched else _held(each))
+        for each in group.state.partitions
+    }
+    behind = [each for each in group.state.partitions if waiting[each.key] > 0]
+    behind.sort(key=lambda each: -waiting[each.key])
+    found.paused_members = sum(it.paused for it in members)
+    found.open_breakers = sum(it.breaker_is_open for it in members)
+    # The leader may not hear of a late call's end, so an idle member that asks for records does not count.
+    stalled = (it for it in members if it.holder.is_stalled and (it.holder.in_flight or not it.holder.takes))
+    if found.lag:
+        found.stalled_members.extend(sorted({it.name for it in stalled})[:MAX_NAMED])
+    if found.lag and _judge_failures(found, reader, group, now):
+        return found
+    late_topics = dict.fromkeys(each.topic for each in partition_lags if each.records)
+    unread = next((topic for topic in late_topics if not any(it.hello.reads(topic) for it in members)), None)
+    if unread is not None:
+        found.bottleneck, found.place.topic = groups_pb2.BOTTLENECK_NO_MEMBERS, unread
+        found.held_up = sum(each.records for each in partition_lags if each.topic == unread)
+    elif found.waiting and group.sending.limits.is_used_up(now):
+        found.bottleneck = groups_pb2.BOTTLENECK_RATE_LIMIT
+    elif found.waiting and behind:
+        judge = _judge_owned if group.state.owned else _judge_shared
+        judge(found, reader, group, behind[:MOST_PARTITIONS])
+    return found
+
+
+def _judge_failures(found: groups_pb2.Diagnosis, reader: Reader, group: LiveGroup, now: float) -> bool:
+    """Write failing calls or paused members into the diagnosis, and tell whether they are the bottleneck."""
+    resting, recent = found.paused_members == found.members, now - _RECENT_SECONDS
+    # If all members are paused, look only at the latest calls. A breaker opens after a few failures, and the
+    # earlier successes would outweigh them.
+    calls = group.state.calls.since(now if resting else recent)
+    places = [place for _, place in calls if place]
+    # The errors come from the store, so that an erased record's error is never shown.
+    rows = {at: retries.read(reader, flow_key(group.state.name, *at[:2]), at[2]) for at in places}
+    failed = [place for time, place in calls if place and (time > recent or rows[place])]
+    if 2 * len(failed) > len(calls) and (resting or len(set(failed)) >= _FAILING_RECORDS):
+        found.error = _usual_error(rows.values())
+        found.bottleneck, found.failing_share = groups_pb2.BOTTLENECK_FAILING, len(places) / len(calls)
+    elif resting and not calls:
+        # A reload, after an election or an operator's action, has cleared the recent calls, and paused
+        # members make no new calls. So take the error from the stored retry rows.
+        flows = islice((it.flow for it in group.state.partitions if it.flow.retrying), MOST_PARTITIONS)
+        found.error = _usual_error(
+            retries.read(reader, flow_key(group.state.name, *flow.key), offset)
+            for flow in flows
+            for offset in sorted(flow.retrying)[-_SAMPLES:]
+        )
+    if resting and found.waiting:
+        found.bottleneck = groups_pb2.BOTTLENECK_RESTING
+    return found.bottleneck != groups_pb2.BOTTLENECK_NONE
+
+
+def _usual_error(rows: Iterable[retries.RetryRow | None]) -> str:
+    """Name the error of the records that began to fail last, because older ones may just be bad."""
+    newest = sorted((row for row in rows if row and row.errors), key=lambda row: -row.first_failed_us)
+    errors = Counter(row.errors[-1][1].partition(":")[0] for row in newest[:_SAMPLES])
+    usual = [text for text, count in errors.items() if 2 * count > errors.total()]
+    return " or ".join(text[:_SHOWN] for text in usual or sorted(errors))
+
+
+def _judge_owned(
+    found: groups_pb2.Diagnosis, reader: Reader, group: LiveGroup, behind: list[GroupPartition]
+) -> None:
+    """Find the bottleneck of a group ordered by partition, where one handler works on each partition."""
+    last = behind[0]
+    owner = group.state.members.sessions.get(last.owner)
+    waits_for = None if last.leased else _first_that_waits(last)
+    if waits_for is not None or owner is None or not owner.holder.in_flight:
+        _describe_cause(found, reader, group, waits_for, behind)
+        return
+    if not last.leased or sum(each.owner == last.owner for each in behind) > owner.hello.concurrency:
+        found.bottleneck = groups_pb2.BOTTLENECK_WORKERS
+        return
+    found.bottleneck = groups_pb2.BOTTLENECK_PARTITIONS
+    found.place.topic, found.place.partition = last.flow.topic, last.key[1]
+    key = _common_key(reader, last)
+    if key is not None:
+        _describe_cause(found, reader, group, key, behind)
+
+
+def _judge_shared(
+    found: groups_pb2.Diagnosis, reader: Reader, group: LiveGroup, behind: list[GroupPartition]
+) -> None:
+    """Find the bottleneck of a keyed or unordered group, whose members share all partitions."""
+    key = _largest_key(behind)
+    stamp_us = group.state.context.stamp_us()
+    if not _are_busy(found) or sum(_blocked(each, stamp_us) for each in behind) >= found.waiting:
+        limited = _largest_tenant(behind, group.state.partitions.limits.holds_back)
+        causes = [limited, key, *map(_first_that_waits, behind)]
+        largest = max((it for it in causes if it is not None), key=lambda it: it.records, default=None)
+        _describe_cause(found, reader, group, largest, behind)
+        return
+    fair, by_key = group.state.definition.fair_by, group.state.definition.ordering == Ordering.KEY
+    most = _largest_tenant(behind, lambda _: True) if fair else _common_key(reader, behind[0])
+    serial = by_key and fair in ("", BY_KEY)
+    if serial and most is not None and (key is None or most.records > key.records):
+        key = most._replace(bottleneck=groups_pb2.BOTTLENECK_KEY)
+    # A key is the bottleneck if handling its records one by one takes longer than sharing all waiting records
+    # among the handlers.
+    if key is not None and key.records * found.handlers >= found.waiting > found.handlers:
+        _describe_cause(found, reader, group, key, behind)
+        return
+    found.bottleneck = groups_pb2.BOTTLENECK_WORKERS
+    if most is not None and 2 * most.records > found.waiting > found.handlers:
+        _describe_cause(found, reader, group, most._replace(bottleneck=groups_pb2.BOTTLENECK_WORKERS), behind)
+
+
+def _are_busy(found: groups_pb2.Diagnosis) -> bool:
+    """Tell whether all handlers work, but for those that are between two records."""
+    return 4 * found.busy >= 3 * found.handlers > 0
+
+
+# -- what records wait for ----------------------------------------------------
+
+
+def _blocked(partition: GroupPartition, stamp_us: int) -> int:
+    """Count the records that no worker could take: parked, not due again yet, or behind one of these."""
+    flow = partition.flow
+    rows = ((offset, flow.retrying.get(offset)) for offset in flow.retrying)
+    blocked = {offset for offset, row in rows if row is not None and (row.parked or row.due_us > stamp_us)}
+    if isinstance(flow, KeyedFlow):
+        for queue_id, first in flow.key_queues.waiting.items():
+            if first in blocked:
+                blocked.update(flow.key_queues.queues[queue_id] or ())
+    return len(blocked)
+
+
+def _largest_tenant(behind: list[GroupPartition], counts: Callable[[int], bool]) -> _Cause | None:
+    """Find the tenant with the most waiting records, among those for whose number ``counts`` is true."""
+    records: Counter[int] = Counter()
+    places: dict[int, tuple[GroupPartition, FairFlow, int]] = {}
+    for partition in behind:
+        flow = partition.flow
+        if isinstance(flow, FairFlow):
+            for number, tenant in flow.tenants.known.items():
+                if (tenant.fresh or tenant.again) and counts(number):
+                    records[number] += len(tenant.fresh) + len(tenant.again)
+                    places[number] = partition, flow, tenant.fresh.first if tenant.fresh else tenant.again[0]
+    if not records:
+        return None
+    number, count = records.most_common(1)[0]
+    partition, flow, offset = places[number]
+    return _Cause(count, groups_pb2.BOTTLENECK_TENANT_LIMIT, partition, offset, flow.fair_by)
+
+
+def _largest_key(behind: list[GroupPartition]) -> _Cause | None:
+    """Find the key with the most records queued behind one that is in flight or has failed."""
+    found: _Cause | None = None
+    for partition in behind:
+        if not isinstance(partition.flow, KeyedFlow):
+            continue
+        key_queues = partition.flow.key_queues
+        for queue_id, queue in key_queues.queues.items():
+            if queue and (found is None or len(queue) > found.records):
+                if queue_id in key_queues.waiting:
+                    found = _Cause(len(queue), groups_pb2.BOTTLENECK_RECORD, partition, queue[0])
+                else:
+                    found = _Cause(len(queue), groups_pb2.BOTTLENECK_KEY, partition, queue[0], BY_KEY)
+    return found
+
+
+def _first_that_waits(partition: GroupPartition) -> _Cause | None:
+    """Find the record that pauses a partition, or else one that is parked or waits for a retry."""
+    flow, record = partition.flow, groups_pb2.BOTTLENECK_RECORD
+    pause = flow.current_pause()
+    if pause is not None:
+        # Weigh the pause as only half of `max_unacked` records. If one key has most of the unacked records,
+        # the diagnosis then blames that key, and not just the key's first record.
+        return _Cause(max(1, flow.max_unacked // 2), record, partition, pause.offset)
+    waiting = [offset for offset in flow.retrying if flow.leases.at(offset) is None]
+    return _Cause(len(waiting), record, partition, waiting[0]) if waiting else None
+
+
+def _common_key(reader: Reader, partition: GroupPartition) -> _Cause | None:
+    """Find a key that at least half of a partition's unread records have, by sampling a few batches."""
+    state = partitions.read_state(reader, *partition.key)
+    if state is None:
+        return None
+    first, end = max(partition.flow.cursor, state.start_offset), state.next_offset
+    step = max(1, (end - first) // _SAMPLES)
+    seen: Counter[int] = Counter()
+    places: dict[int, int] = {}
+    read = first
+    for offset in range(first, end, step):
+        if offset < read:
+            continue  # The previous sample has already read the batch with this offset.
+        column = read_tenants(reader, *partition.key, offset, BY_KEY)
+        seen.update(column.tenants)
+        places.update(zip(column.tenants, range(column.base, column.end), strict=True))
+        read = column.end
+    if not seen:
+        return None
+    key, count = seen.most_common(1)[0]
+    if key == NOBODY or 2 * count < seen.total():
+        return None
+    about = (end - first) * count // seen.total()
+    return _Cause(about, groups_pb2.BOTTLENECK_KEY, partition, places[key], BY_KEY)
+
+
+# -- the answer ---------------------------------------------------------------
+
+
+def _describe_cause(
+    found: groups_pb2.Diagnosis,
+    reader: Reader,
+    group: LiveGroup,
+    cause: _Cause | None,
+    behind: list[GroupPartition],
+) -> None:
+    """Write a cause into the diagnosis; None: nothing blocks the records."""
+    if cause is None:
+        sessions = [session for partition in behind for session in group.state.sessions_of(partition)]
+        if any(session.accepts_records and session.holder.takes for session in sessions):
+            found.bottleneck = groups_pb2.BOTTLENECK_DELIVERY
+        elif any(session.paused for session in sessions):
+            found.bottleneck = groups_pb2.BOTTLENECK_RESTING
+        else:
+            # Nobody asks for the records, as when a caller of Receive is between two calls.
+            found.bottleneck = groups_pb2.BOTTLENECK_WORKERS
+        return
+    found.bottleneck, found.held_up = cause.bottleneck, cause.records
+    flow = cause.partition.flow
+    if not cause.named_by:
+        found.place.topic, found.place.partition, found.place.offset = flow.topic, flow.key[1], cause.offset
+        return
+    cache = group.state.context.cache
+    try:
+        if (state := partitions.read_state(reader, *flow.key)) is not None:
+            cache.follow(flow.key, state.rewrites.changed_at)
+        columns = cache.at(archive.outline(reader), *flow.key, cause.offset)
+    except (DamagedRowError, NotLoadedError):
+        return  # The diagnosis omits the key or tenant until the batch is repaired or fetched.
+    if columns.row.is_removed(cause.offset):
+        return
+    names = columns.batch.keys if cause.named_by == BY_KEY else columns.batch.header(cause.named_by)
+    found.name = names[cause.offset - columns.base][:_SHOWN]
+
+
+def _held(partition: GroupPartition) -> int:
+    return sum(it.end - it.first for it in partition.flow.leases)

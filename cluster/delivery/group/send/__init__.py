@@ -1,0 +1,1 @@
+"""Sends records to the members of a group."""

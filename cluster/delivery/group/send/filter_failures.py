@@ -1,0 +1,96 @@
+"""Counts and reports the records on which a group's filter fails, and makes their dead letters."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+
+from holdfast.cluster.delivery.fetching.record_filter import Failure, Verdict
+from holdfast.cluster.delivery.group.shared.state import GroupState
+from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.settling.pending import Charge
+from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.state.group_view import stored
+from holdfast.common.feature_levels import TALLIES
+from holdfast.common.offset_runs import ranges_from
+from holdfast.conditions.failures import Failures
+from holdfast.storage import groups
+from holdfast.storage.port import Reader
+from holdfast.storage.retries import cut
+from holdfast.v1 import bus_pb2, log_pb2
+
+# Users may have configured the logger by this released name.
+logger = logging.getLogger("holdfast.cluster.delivery.group.filter_failures")
+
+#: A warning is repeated after this many seconds, when the count has grown by this factor, or for new members.
+_WARN_EVERY, _WARN_GROWTH = 600.0, 10
+
+
+class FilterFailures:
+    """Handles the failures of one group's filter. A change of the filter rebuilds this part."""
+
+    def __init__(self, state: GroupState, settling: Settling) -> None:
+        self._state = state
+        self._settling = settling
+        self._failures = Failures()
+        self._warn_at = float("-inf")
+        self._warn_count = self._warned_generation = 0
+
+    def take(
+        self,
+        reader: Reader,
+        flow: Flow,
+        first: int,
+        verdicts: bytes,
+        failures: Mapping[int, Failure],
+        now: float,
+    ) -> bytes:
+        """Skip or dead-letter the records whose verdict is FILTER_ERROR, and return the updated verdicts."""
+        failed = [first + at for at, verdict in enumerate(verdicts) if verdict == Verdict.FILTER_ERROR]
+        if not self._failures.count and (row := groups.read(reader, self._state.name)):
+            self._failures.count = stored(row).filter_errors.count
+        last = failures[failed[-1]]
+        self._failures.add(flow.topic, flow.key[1], failed[-1], cut(last.error), len(failed))
+        left, skipped = bytearray(verdicts), []
+        for offset in failed:
+            if self._makes_letter(failures[offset]):
+                self._reject(flow, offset, failures[offset].error, now)
+                # DELIVER only keeps the record from being skipped. The record is not sent, because `_reject`
+                # has just marked it as failed.
+                left[offset - first] = Verdict.DELIVER
+            else:
+                skipped.append(offset)
+        if self._state.context.level() >= TALLIES.level:
+            self._settling.filter_failure = log_pb2.FilterFailure(
+                where=self._state.definition.where, last_error=self._failures.last_error
+            )
+            if skipped:
+                self._settling.tally(flow.key, log_pb2.TALLY_FILTER_ERROR, ranges_from(skipped), now)
+        may_have_new_members = self._state.generation != self._warned_generation
+        if may_have_new_members or now >= self._warn_at or self._failures.count >= self._warn_count:
+            self._warn(flow.topic, last, now)
+        return bytes(left)
+
+    def _makes_letter(self, failure: Failure) -> bool:
+        """Tell whether a failure makes a dead letter. A named replay's own condition never does."""
+        definition = self._state.definition
+        return definition.dead_letter_filter_errors and failure.where == definition.where
+
+    def _reject(self, flow: Flow, offset: int, error: str, now: float) -> None:
+        flow.charge_unsent(offset)
+        text = cut(f"the filter failed: {error}")
+        self._settling.charge(
+            Charge(flow.key, offset, log_pb2.RETRY_CAUSE_REJECT, 0, text, by_filter=True), now
+        )
+
+    def _warn(self, topic: str, last: Failure, now: float) -> None:
+        state = self._state
+        self._warn_at, self._warn_count = now + _WARN_EVERY, self._failures.count * _WARN_GROWTH
+        self._warned_generation = state.generation
+        fate = f"go to {state.definition.dead_letter_topic}" if self._makes_letter(last) else "are skipped"
+        what = "the filter" if state.replay is None else "a condition of the replay"
+        text = f"{self._failures.in_words(what)}. Such records {fate}. Not every failure is logged"
+        if state.replay is None:
+            text += f"; `holdfast group describe {state.name}` shows the current count"
+        logger.warning("group %r: %s", state.name, text, extra={"group": state.name, "topic": topic})
+        state.warn_members(bus_pb2.Notice(reason="FILTER_FAILS", text=text))

@@ -1,0 +1,403 @@
+"""Chooses the deliveries of a group's members, and settles at-most-once records before they are sent."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from holdfast.cluster.delivery.events import OutcomesReceived
+from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.fetching.scheduler import next_delivery
+from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
+from holdfast.cluster.delivery.group.send.limits import GroupLimits
+from holdfast.cluster.delivery.group.send.skipping import Skipping
+from holdfast.cluster.delivery.group.send.spreading import Spreading
+from holdfast.cluster.delivery.group.send.turns import Turns
+from holdfast.cluster.delivery.group.send.workload import Workload, workload_of
+from holdfast.cluster.delivery.group.shared.notifications import Notifications
+from holdfast.cluster.delivery.group.shared.progress import FlowProgress
+from holdfast.cluster.delivery.group.shared.state import GroupState
+from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.flow_events import Cold, Exhausted, FlowEvent, PauseChanged, Trimmed
+from holdfast.cluster.delivery.partition.leases import Holder
+from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
+from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.cluster.delivery.settling.pending import Receipt
+from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.group_definition import Definition, Ordering, Semantics
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Reader
+from holdfast.v1 import bus_pb2
+
+
+class Sending:
+    """Tracks the streams that may be sent records; implements ``Delivering``.
+
+    Attributes:
+        search: tracks the suspects; the scheduler updates it.
+        limits: holds the deliveries to the limits of the group and of its replay.
+        skipping: settles the records that are not to be sent.
+        spreading: limits a handler's prefetch while another handler has a free place.
+        turns: which streams are woken for records that any member may have.
+    """
+
+    def __init__(
+        self, state: GroupState, settling: Settling, progress: FlowProgress, notifications: Notifications
+    ) -> None:
+        self.search = SuspectSearch()
+        self._state = state
+        self._settling = settling
+        self._progress = progress
+        self._notifications = notifications
+        self.turns = Turns(state)
+        self.spreading = Spreading()
+        self.limits = GroupLimits(state, notifications, self.may_have)
+        self.skipping = Skipping(state, settling)
+        self._by_holder: dict[Holder, Session] = {}
+        #: These streams are woken for every new record, instead of taking turns.
+        self._always: dict[Session, None] = {}
+        self._flow_events: list[FlowEvent] = []
+        #: Each member's at-most-once deliveries that are settled and not yet sent.
+        self._settled: dict[Session, list[Fetched]] = {}
+
+    # -- streams ------------------------------------------------------------
+
+    def add(self, session: Session) -> None:
+        """Register a stream for deliveries."""
+        self._by_holder[session.holder] = session
+        self.limits.add(session)
+        if not session.in_turn:
+            self._always[session] = None
+
+    def remove(self, session: Session) -> None:
+        """Stop sending to a stream; its unsent at-most-once deliveries are lost."""
+        session.holder.gone = True
+        self.search.review(session.holder)
+        self._by_holder.pop(session.holder, None)
+        self._always.pop(session, None)
+        self.spreading.remove(session)
+        self.limits.remove(session)
+        self.turns.stop_waiting(session)
+        self.turns.pass_on(session)
+        for fetched in self._settled.pop(session, ()):
+            self._owe(fetched, -1)
+
+    @property
+    def workload(self) -> Workload:
+        """Return the workload of connected members, without transactions; safe from any thread."""
+        at_most_once = self._state.definition.semantics == Semantics.AT_MOST_ONCE
+        flows = (partition.flow for partition in list(self._state.partitions.by_key.values()))
+        return workload_of(list(self._by_holder), flows, at_most_once=at_most_once)
+
+    # -- what the scheduler asks --------------------------------------------
+
+    @property
+    def definition(self) -> Definition:
+        return self._state.definition
+
+    @property
+    def settings(self) -> DeliverySettings:
+        return self._state.context.settings
+
+    @property
+    def skips(self) -> Skipping:
+        return self.skipping
+
+    @property
+    def owned_partitions(self) -> int:
+        return len(self._state.partitions.by_key) if self._state.owned else 0
+
+    @property
+    def busy_flows(self) -> Sequence[Flow]:
+        return [partition.flow for partition in self._state.partitions.busy.values()]
+
+    def is_behind_rival(self, holder: Holder) -> bool:
+        """Tell whether records wait for a tenant whose turn or slot the other side may have now."""
+        if holder.held_beside:
+            return self.has_waiting_tenants
+        limits = self._state.partitions.limits
+        return limits.limiter.is_behind_turn(limits.claimant)
+
+    @property
+    def has_waiting_tenants(self) -> bool:
+        """Tell whether records wait for a limit of their tenant."""
+        limits = self._state.partitions.limits
+        return limits.limiter.is_waiting_for_any(limits.claimant)
+
+    def flows_of(self, holder: Holder) -> Sequence[Flow]:
+        """Return the busy flows that a member may be sent records of, except those being handed over."""
+        session = self._by_holder.get(holder)
+        if session is None:
+            return []
+        state = self._state
+        draining, moving, owned = state.rebalance.draining, state.rebalance.moving, state.owned
+        flows = [
+            partition.flow
+            for key, partition in state.partitions.busy.items()
+            if key not in draining
+            and key not in moving
+            and (not owned or partition.owner == session.member)
+            and not partition.flow.unstored.blocks(WHOLE, holder)
+        ]
+        if session.overrun and (left := self._left_to_others(session)):
+            flows = [flow for flow in flows if flow not in left]
+        if holder.offered:
+            flows = [flow for flow in flows if not self._would_wait_again(holder, flow)]
+        if session.hello.reads_less_than(state.definition):
+            return [flow for flow in flows if session.hello.reads(flow.topic)]
+        return flows
+
+    def _left_to_others(self, session: Session) -> set[Flow]:
+        """Return the flows with a due retry that would wait behind its own hanging call in this member."""
+        session.overrun = {(flow, offset) for flow, offset in session.overrun if offset in flow.retrying}
+        stamp_us = self._state.context.stamp_us()
+        return {
+            flow
+            for flow, offset in session.overrun
+            if flow.may_retry(offset, session.holder, stamp_us)
+            # Two members that each leave a record of this flow to the other would both skip the flow.
+            and any(
+                not any(its is flow and at in flow.retrying for its, at in other.overrun)
+                for other in self._readers_of(flow)
+            )
+        }
+
+    def _would_wait_again(self, holder: Holder, flow: Flow) -> bool:
+        """Tell whether a stalled member has returned records of a flow that a working member can take.
+
+        A member whose call hangs always has credits, so it would otherwise get the same records for ever.
+        Once those are taken, it gets new ones, because only a finished call shows that it works again.
+        """
+        return any(
+            offset not in flow.window and offset not in flow.retrying and flow.leases.at(offset) is None
+            for offset in holder.offered.get(flow.key, ())
+        ) and any(not other.holder.is_stalled for other in self._readers_of(flow))
+
+    def _note_offer(self, holder: Holder, fetched: Fetched) -> None:
+        """Remember a stalled member's records, except those that must wait for another of their key."""
+        for flow in fetched.flows:
+            leases = flow.leases.of(holder)
+            heads = {it.queue_id: it.first for it in reversed(leases) if it.queue_id}
+            holder.offered[flow.key] = [*heads.values(), *(it.end - 1 for it in leases if not it.queue_id)]
+
+    def _readers_of(self, flow: Flow) -> Iterator[Session]:
+        """Yield the members that take records of a flow, now or after their running calls."""
+        for holder, session in self._by_holder.items():
+            if (
+                session.accepts_records
+                and (holder.takes or holder.in_flight)
+                and session.hello.reads(flow.topic)
+            ):
+                yield session
+
+    def queue_event(self, event: FlowEvent) -> None:
+        """Queue an event of the scheduler until the fetch is over: flows must not change during it."""
+        self._flow_events.append(event)
+
+    # -- deliveries ---------------------------------------------------------
+
+    def next(self, reader: Reader, session: Session, room: int, now: float) -> Fetched | None:
+        """Return a member's next delivery, as the scheduler picks it, or None.
+
+        Raises:
+            DamagedRowError: a batch is damaged on this node.
+        """
+        ready = self._settled.get(session)
+        if ready:
+            owed = ready.pop(0)
+            self._owe(owed, -1)
+            return owed
+        try:
+            return self._fetch(reader, session, room, now)
+        finally:
+            # A member whose batch waits for credits keeps its turn, or it would begin each wait anew.
+            self.limits.end_fetch(session, now, keeps_turn=session.holder.linger_until is not None)
+
+    def _allowance(self, session: Session, now: float) -> int:
+        """Return how many records a member may be sent now."""
+        wanted = session.holder.credits
+        # Spreading needs to know a member's free slots, which the leader infers from leases. At-most-once
+        # records have no leases, so they are not spread.
+        is_spread = not self._state.owned and self.definition.semantics != Semantics.AT_MOST_ONCE
+        if is_spread and (free := self.spreading.allowance(session, now)) is not None:
+            wanted = min(wanted, free)
+        is_stopped = self._state.gathering or self._state.limits.is_paused
+        if is_stopped or not session.accepts_records or session.assignment_due:
+            return 0
+        return self.limits.allowance(session, wanted, now)
+
+    def _fetch(self, reader: Reader, session: Session, room: int, now: float) -> Fetched | None:
+        holder, context = session.holder, self._state.context
+        if not (allowed := self._allowance(session, now)):
+            # Let the next waiting member fetch instead. This member is woken when it can get records again,
+            # for example once it has received its assignment.
+            holder.linger_until = None
+            self.turns.pass_on(session)
+            return None
+        withheld, retries_first = holder.credits - allowed, self.limits.retries_first(session)
+        holder.credits -= withheld
+        try:
+            fetched = next_delivery(
+                reader, self, holder, context.cache, room, now, context.stamp_us(), retries_first
+            )
+        except DamagedRowError:
+            self.turns.pass_on(session)  # This member must wait for the batch's repair.
+            raise
+        finally:
+            holder.credits += withheld
+            self._state.partitions.rest()
+            self._take_flow_events(reader, now)
+        if holder.is_stalled and fetched is not None and not (self._state.owned or holder.settles_whole):
+            self._note_offer(holder, fetched)
+        self.limits.sent(session, fetched)
+        self._end_turn(session, fetched)
+        if session.let_go and fetched is not None:
+            self._state.keep_again(session, (flow.key for flow in fetched.flows))
+        if fetched is None or not fetched.spent:
+            return fetched
+        self.settle_first(session, fetched, now)
+        return None
+
+    def wait(self, session: Session) -> None:
+        """Let a stream wait for records. One that waits for a rate is not woken for each delivery."""
+        if self.limits.is_waiting(session):
+            self.turns.pass_on(session)
+        else:
+            self.turns.wait(session)
+
+    def _end_turn(self, session: Session, fetched: Fetched | None) -> None:
+        """End a member's turn unless its scan is unfinished, and wake the next if records may be left."""
+        holder = session.holder
+        if fetched is not None:
+            if fetched.records:
+                self.turns.found(session)
+        elif any(flow.unstored.is_awaited for flow in self.busy_flows):
+            # This member gets records only once another member's ack is durable, so store the acks sooner.
+            self._settling.end_spacing()
+            self.turns.pass_on(session)
+        elif (
+            self.search.aside is not None
+            or holder.alone
+            or session.overrun
+            or holder.offered
+            or holder.share.has_left_some
+            or holder.linger_until is not None
+            or session.hello.reads_less_than(self._state.definition)
+        ):
+            self.turns.pass_on(session)  # Another member may be able to take records that this one cannot.
+        else:
+            self.turns.found_nothing(session)
+
+    def may_have(self, session: Session) -> bool:
+        """Tell whether there may be records for a member, without a look at the log."""
+        busy = self._state.partitions.busy
+        if not self._state.owned:
+            return bool(busy)
+        return any(partition.owner == session.member for partition in busy.values())
+
+    def sends_first(self, session: Session, message: bus_pb2.Settle) -> bool:
+        """Tell whether a member's next delivery may be sent before its acks are applied.
+
+        With ordering by key, acks are applied one by one, which takes a sixth of a member's waiting time. A
+        member without credits was limited by credits, so its delivery does not need the keys that acks free.
+        """
+        definition = self._state.definition
+        if definition.ordering != Ordering.KEY or definition.fair_by or session.ended is not None:
+            return False
+        return message.credits > 0 and not message.nacks and not session.holder.credits
+
+    def owes(self, session: Session) -> bool:
+        """Tell whether an at-most-once delivery is settled for a member, and still to be sent."""
+        return bool(self._settled.get(session))
+
+    def touch(self, key: PartitionKey) -> None:
+        """Wake members for records that were appended to a partition, or removed from it."""
+        partition = self._state.partitions.get(key)
+        if partition is not None and self.skipping.has_failed_unchecked(partition.flow):
+            self._notifications.wake(partition)
+        # A replay ignores appends, because they lie beyond the end of its window.
+        if partition is not None and partition.flow.at_end and self._state.replay is None:
+            partition.flow.touch()
+            # Check for a pause here, because a member without credits makes no fetch that would notice it.
+            self._notifications.note_pause(partition)
+            if self._state.owned:
+                self._notifications.wake(partition)
+            else:
+                self._state.partitions.mark_busy(partition)
+                self.call()
+
+    def call(self) -> None:
+        """Wake members to fetch from the busy partitions, as many as there is work for."""
+        if self._state.owned:
+            self._notifications.ask(self._state.members.sessions.values())
+        else:
+            self._notifications.ask(self._always)
+            self.turns.call()
+
+    def settle_first(self, session: Session, fetched: Fetched, now: float) -> None:
+        """Settle an at-most-once delivery, then send it; it is lost if the member is gone by then."""
+
+        def durable(receipt: Receipt) -> None:
+            if receipt.lost or session.holder.gone:
+                self._owe(fetched, -1)
+            else:
+                self.send_settled(session, fetched)
+
+        self._owe(fetched, 1)
+        for flow, (_, end) in fetched.spent:
+            self._state.partitions.by_key[flow.key].settled_by(session, end)
+        receipt = Receipt(durable)
+        self.settle_spent(fetched, now, receipt)
+        receipt.end()
+        self._settling.hurry()
+
+    def settle_spent(self, fetched: Fetched, now: float, receipt: Receipt | None = None) -> None:
+        """Queue the records of an at-most-once delivery for the log as settled."""
+        self._state.throughput.note(fetched.records, now)
+        self._state.context.report(OutcomesReceived(self._state.name, fetched.records))
+        for flow, (first, end) in fetched.spent:
+            floor = flow.window.floor
+            self._settling.settle(flow.key, [(first, end)] if end > floor else [], now, receipt)
+            self._settling.handled(flow.key, [(first, end)], now)
+            if floor > flow.durable:
+                self._settling.floor(flow.key, floor, now)
+
+    def send_settled(self, session: Session, fetched: Fetched) -> None:
+        """Queue a delivery whose records are durably settled, and wake its member."""
+        self._settled.setdefault(session, []).append(fetched)
+        session.notify()
+
+    def _owe(self, fetched: Fetched, n: int) -> None:
+        """Add ``n`` to the count of unsent at-most-once deliveries in each partition of a delivery.
+
+        No other member can get these records, so their partitions do not move until they are sent.
+        """
+        state = self._state
+        for flow, _ in fetched.spent:
+            partition = state.partitions.get(flow.key)
+            if partition is not None and partition.flow is flow:
+                partition.owed += n
+                state.rebalance_due |= partition.key in state.rebalance.draining and not partition.owed
+
+    def _take_flow_events(self, reader: Reader, now: float) -> None:
+        events, self._flow_events = self._flow_events, []
+        fetching: set[str] = set()
+        for event in events:
+            flow = event.flow
+            partition = self._state.partitions.get(flow.key)
+            if partition is None or partition.flow is not flow:
+                continue
+            if isinstance(event, Trimmed):
+                self._progress.trimmed(reader, event, now)
+            elif isinstance(event, PauseChanged):
+                self._notifications.report_pause(partition)
+            elif isinstance(event, Exhausted):
+                self._progress.end_exhausted(partition, now)
+            elif isinstance(event, Cold) and flow.topic not in fetching:
+                # One request per topic suffices, because the cache prefetches the topic's other chunks if it
+                # has room. But if this chunk is damaged and will never arrive, request another chunk too.
+                error = self._notifications.wake_after_fetch(event.missing, now)
+                if error is None or error.retriable:
+                    fetching.add(flow.topic)
+            # A deleted partition needs nothing here: the change of its topic causes a reload.

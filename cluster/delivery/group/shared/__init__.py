@@ -1,0 +1,1 @@
+"""Holds the state that all parts of a group use, and the messages to its members."""

@@ -1,0 +1,1 @@
+"""Loads a group, and stores its changes in the log."""

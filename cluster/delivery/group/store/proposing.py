@@ -1,0 +1,273 @@
+"""Proposes a group's changes to the log: its definition, members and owners, and settled records."""
+
+from __future__ import annotations
+
+import logging
+
+from holdfast.cluster.commands import encode_op
+from holdfast.cluster.delivery.group.join.admission import MemberAdmission
+from holdfast.cluster.delivery.group.outcomes.dead_lettering import DeadLettering
+from holdfast.cluster.delivery.group.shared.context import Kind, Token
+from holdfast.cluster.delivery.group.shared.notifications import Notifications
+from holdfast.cluster.delivery.group.shared.replaying import NO_OFFER
+from holdfast.cluster.delivery.group.shared.state import GroupState
+from holdfast.cluster.delivery.group.shared.unknown_outcomes import UnknownOutcomes
+from holdfast.cluster.delivery.group.store.loading import Loading
+from holdfast.cluster.delivery.log.group_rows import (
+    missed_at_start,
+    missing_topics,
+    no_topic,
+    read_topics,
+    start_of,
+)
+from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.log.lookups import Lookups
+from holdfast.cluster.delivery.log.unstored_rows import UnstoredRows
+from holdfast.cluster.delivery.settling.backoff import Backoff
+from holdfast.cluster.delivery.settling.pending import Charge
+from holdfast.cluster.delivery.settling.settling import DeadLetter, Settling
+from holdfast.cluster.group_definition import Definition, check, starting_at, to_message
+from holdfast.cluster.levels import FIRST
+from holdfast.cluster.state.later_fields import check_level
+from holdfast.common.time_window import missed_in_words
+from holdfast.errors import (
+    FailedPreconditionError,
+    HoldfastError,
+    LimitExceededError,
+    UnknownTopicError,
+)
+from holdfast.storage.archive import NotLoadedError
+from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.port import Reader
+from holdfast.v1 import bus_pb2, log_pb2
+
+# Users may have configured the logger by this released name.
+logger = logging.getLogger("holdfast.cluster.delivery.group.proposing")
+
+
+class Proposing:
+    """Decides which operations of a group are due, and proposes them.
+
+    Attributes:
+        defining: a definition is in flight.
+    """
+
+    def __init__(
+        self,
+        state: GroupState,
+        settling: Settling,
+        notifications: Notifications,
+        dead_lettering: DeadLettering,
+        admission: MemberAdmission,
+        loading: Loading,
+        outcomes: UnknownOutcomes,
+        backoff: Backoff,
+    ) -> None:
+        self.defining = False
+        self._state = state
+        self._settling = settling
+        self._notifications = notifications
+        self._dead_lettering = dead_lettering
+        self._admission = admission
+        self._loading = loading
+        self._outcomes = outcomes
+        self._backoff = backoff
+        self._starts: Lookups[tuple[PartitionKey, Definition], tuple[log_pb2.FlowStart, int]] = Lookups()
+        #: These partitions have to move, and their owners have not been asked for them yet.
+        self._unasked: list[PartitionKey] = []
+
+    @property
+    def blocked(self) -> bool:
+        """Tell whether the rows have to be reloaded before anything else is proposed."""
+        return self._loading.wanted_at is not None or bool(self._outcomes)
+
+    def propose_due(self, now: float) -> None:
+        """Run a pending reload, admit waiting streams, and propose the operations that are due.
+
+        A damaged row of the group, a member or a topic ends all streams: nothing can be decided without it.
+        """
+        state, backoff = self._state, self._backoff
+        state.shared_limits.advance(now)
+        try:
+            backoff.tick(now)
+            if self._loading.possible:
+                self._loading.load(now)
+            # Admit members even while proposals are blocked, because a returning member's records are kept
+            # only briefly.
+            self._answer_newcomers(now)
+            if self._outcomes.wants_fence and backoff.until is None:
+                self._outcomes.fence_proposed()
+                self._propose(Kind.FENCE, encode_op(log_pb2.Op(settle=log_pb2.SettleOp(group=state.name))))
+            if self.blocked:
+                return
+            if state.replay is not None and state.replay.is_done(state.partitions):
+                self._notifications.offer(NO_OFFER)
+            if (
+                state.rebalance_due
+                and state.defined
+                and backoff.until is None
+                and state.rebalance.in_flight is None
+            ):
+                self._rebalance(now)
+            due = self._settling.due_at
+            if due is not None and due <= now:
+                self._settle(now)
+        except DamagedRowError as damage:
+            state.rebalance_due = True
+            state.context.damaged(damage)
+            self._admission.close(damage)
+
+    def _propose(self, kind: Kind, framed: bytes, caller: object = None) -> None:
+        self._state.context.propose(framed, Token(self._state, kind, caller))
+
+    # -- the definition -----------------------------------------------------
+
+    def _answer_newcomers(self, now: float) -> None:
+        """Admit the streams that fit the group's definition, then propose the next stream's definition."""
+        state, queue = self._state, self._admission.queue
+        rests = self.blocked or self._backoff.until is not None
+        if self.defining or not queue.waiting or (rests and not state.defined):
+            return
+        if state.broken is not None:
+            queue.close(state.broken)
+            return
+        has = state.definition if state.defined else None
+        while True:
+            welcome, wanted = queue.open(
+                has, implicit=state.implicit, empty=not state.members.seats, missing=state.missing
+            )
+            for session in welcome:
+                self._admission.admit(session, now)
+            if wanted is None or rests:
+                return
+            error = self._unreadable(wanted)
+            if error is not None:
+                queue.refused(error)
+            elif self._stays_unstored():
+                state.unstored = state.unstored or UnstoredRows(state.definition)
+                state.unstored.definition = check(wanted.definition)
+                self._loading.load(now)
+                if state.outdated:
+                    return  # The group must be rebuilt first, and the new member joins it then.
+                has = state.definition
+            else:
+                break
+        self.defining = True
+        definer = queue.definer
+        caller = None if definer is None else definer.hello.caller
+        self._propose(Kind.DEFINE, encode_op(log_pb2.Op(put_group=wanted)), caller)
+
+    def _stays_unstored(self) -> bool:
+        """Tell whether a newcomer's definition must stay in memory, as brokers of release 0.1 may lead."""
+        state, definer = self._state, self._admission.queue.definer
+        if definer is None or definer.hello.definition is not None:
+            state.unstored = None
+            return False
+        return state.unstored is not None or (
+            definer.hello.plain and not state.defined and state.context.level() == FIRST
+        )
+
+    def _unreadable(self, wanted: log_pb2.PutGroupOp) -> HoldfastError | None:
+        """Return the error that makes a definition unusable, if any, so that a typo creates no group."""
+        definition = check(wanted.definition)
+        try:
+            check_level(to_message(definition), self._state.context.level())
+            with self._state.context.read() as reader:
+                known = self._state.missing
+                missing = [name for name in missing_topics(reader, definition) if name not in known]
+                if missing:
+                    return no_topic(missing[0])
+                read_topics(reader, definition)
+        except (FailedPreconditionError, UnknownTopicError, LimitExceededError) as error:
+            return error
+        return None
+
+    # -- members and owners -------------------------------------------------
+
+    def _rebalance(self, now: float) -> None:
+        state = self._state
+        state.rebalance_due = False
+        partitions = [(row.id, n) for row in state.topics.values() for n in range(row.partitions)]
+        known = state.partitions.by_key
+        if state.owned:
+            asked, kept = state.rebalance.review(now, partitions, known)
+            # An owner is asked only once it has been sent its settled at-most-once records. Otherwise it
+            # would release the partition, and then handle those records beside the next owner.
+            due = [key for key in {*self._unasked, *asked} if key in state.rebalance.draining]
+            self._unasked = [key for key in due if known[key].owed]
+            self._notifications.ask_for(sorted(key for key in due if not known[key].owed), kept)
+        new = [key for key in partitions if key not in known]
+        opens: list[log_pb2.FlowStart] = []
+        if new:
+            try:
+                with state.context.read() as reader:
+                    wanted = [(key, state.definition) for key in new]
+                    starts = self._starts.run(wanted, lambda each: self._start(reader, each[0]))
+            except NotLoadedError as miss:
+                self._wait_for_start(miss, now)
+                return
+            opens = [start for start, _ in starts]
+            if missed := sum(count for _, count in starts):
+                logger.warning("group %r: %s", state.name, missed_in_words(missed))
+                state.warn_members(bus_pb2.Notice(reason="START_REMOVED", text=missed_in_words(missed)))
+        met = [topic for topic in state.topics if topic not in state.topics_seen]
+        it = state.rebalance.collect(now, state.generation, known, self._settling.concerns, opens, met)
+        if it is not None:
+            stored = it.framed if state.unstored is None else state.unstored.opening(it.op)
+            self._propose(Kind.RESHAPE, stored)
+
+    def _wait_for_start(self, miss: NotLoadedError, now: float) -> None:
+        """Delay the rebalance until a start offset's chunk is fetched; if that fails, refuse new members."""
+        self._state.rebalance_due = True
+        self._backoff.reset()
+        self._backoff.begin(now)
+        if (error := self._notifications.wake_after_fetch(miss.missing, now)) is not None:
+            for member in list(self._state.members.sessions):
+                self._admission.refuse(member, error.copy())
+
+    def _start(self, reader: Reader, key: PartitionKey) -> tuple[log_pb2.FlowStart, int]:
+        """Choose the start in a partition where the group has no position, and count what it has missed."""
+        state = self._state
+        topic = state.topics[key[0]]
+        definition, late = state.definition, bool(state.topics_seen)
+        # Include the streams that await admission: a reload may show a topic that one of them has added.
+        for session in (*state.members.sessions.values(), *self._admission.queue.waiting):
+            if session.hello.definition is None and topic.name in session.hello.topics:
+                # The member that names a topic chooses where the group starts in it.
+                definition, late = starting_at(definition, session.hello.start), False
+                break
+        offset = start_of(reader, definition, topic, key[1], late=late)
+        missed = 0 if late else missed_at_start(reader, definition, topic, key[1], state.context.stamp_us())
+        return log_pb2.FlowStart(topic_id=key[0], partition=key[1], offset=offset), missed
+
+    # -- records ------------------------------------------------------------
+
+    def _settle(self, now: float) -> None:
+        state = self._state
+
+        def fence(key: PartitionKey) -> int:
+            partition = state.partitions.get(key)
+            return 0 if partition is None else state.fence_of(partition)
+
+        def row(key: PartitionKey, offset: int) -> object:
+            """Return the fields that identify the version of a record's retry row, or None."""
+            partition = state.partitions.get(key)
+            found = None if partition is None else partition.flow.retrying.get(offset)
+            return None if found is None or not found.stored else (found.attempts, found.state, found.due_us)
+
+        with state.context.read() as reader:
+
+            def make_letter(charge: Charge) -> DeadLetter | None:
+                try:
+                    return self._dead_lettering.make(reader, charge, now)
+                except DamagedRowError as damage:
+                    # Report the damage here, as the caller only retries and the row may have no other reader.
+                    state.context.damaged(damage)
+                    raise
+                except NotLoadedError as miss:
+                    self._notifications.wake_after_fetch(miss.missing, now)
+                    raise
+
+            it = self._settling.collect(now, fence, state.rebalance.moving, make_letter, row)
+        if it is not None:
+            self._propose(Kind.SETTLE, it.op)
