@@ -10,7 +10,7 @@ from typing import Any
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.checker.replay_events import HandlerCalled, ReplayRun
 from holdfast.client.client import Client
-from holdfast.client.handlers.subscriber import Handler, subscriber
+from holdfast.client.handlers.definition.subscriber import Handler, subscriber
 from holdfast.client.model.groups import GroupDefinition, Ordering, Semantics
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.types import Record

@@ -38,9 +38,9 @@ if TYPE_CHECKING:
     from holdfast.client.client import Client, connect
     from holdfast.client.consuming.consumer import Subscription
     from holdfast.client.consuming.membership import Membership
-    from holdfast.client.handlers.breaker import Breaker
-    from holdfast.client.handlers.context import Context
-    from holdfast.client.handlers.subscriber import Handler, subscriber
+    from holdfast.client.handlers.definition.breaker import Breaker
+    from holdfast.client.handlers.definition.context import Context
+    from holdfast.client.handlers.definition.subscriber import Handler, subscriber
     from holdfast.client.model.access import AccessCheck, Grant, TokenInfo
     from holdfast.client.model.archive import (
         ArchiveDamage,
@@ -175,16 +175,16 @@ _HOMES = {
         "RetryingRecord",
     ),
     "client.calls.lag": ("PartitionLag",),
-    "client.handlers.breaker": ("Breaker",),
+    "client.handlers.definition.breaker": ("Breaker",),
     "client.model.verdict": ("Outcome", "Verdict"),
-    "client.handlers.context": ("Context",),
+    "client.handlers.definition.context": ("Context",),
     "client.model.handler_errors": (
         "ParkRecord",
         "PayloadError",
         "RejectRecord",
         "RetryLater",
     ),
-    "client.handlers.subscriber": (
+    "client.handlers.definition.subscriber": (
         "Handler",
         "subscriber",
     ),

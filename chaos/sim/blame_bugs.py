@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from holdfast.chaos.sim.planting import Planted, replaced
-from holdfast.client.handlers.verdicts import Policy
+from holdfast.client.handlers.scheduling.verdicts import Policy
 from holdfast.cluster.delivery.group.join import blame
 from holdfast.cluster.delivery.group.shared.progress import FlowProgress
 

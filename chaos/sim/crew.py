@@ -17,10 +17,10 @@ from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.workers import Work, Worker
 from holdfast.client.client import Client
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.handlers.breaker import Breaker
-from holdfast.client.handlers.core import CANCEL_GRACE
+from holdfast.client.handlers.definition.breaker import Breaker
+from holdfast.client.handlers.definition.subscriber import Handler, subscriber
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.handlers.subscriber import Handler, subscriber
+from holdfast.client.handlers.scheduling.core import CANCEL_GRACE
 from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
 from holdfast.client.model.types import Record

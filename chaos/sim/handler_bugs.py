@@ -11,12 +11,12 @@ from contextlib import AbstractContextManager
 from holdfast.chaos.sim.planting import Planted, replaced, together
 from holdfast.client.consuming import member_core
 from holdfast.client.consuming.record_states import PartitionId
-from holdfast.client.handlers.core import RunnerCore
-from holdfast.client.handlers.hooks import Hooks
-from holdfast.client.handlers.job import Call, CallState
-from holdfast.client.handlers.partition_ownership import PartitionOwnership
-from holdfast.client.handlers.queues import JobQueues
-from holdfast.client.handlers.verdicts import Verdicts
+from holdfast.client.handlers.definition.hooks import Hooks
+from holdfast.client.handlers.scheduling.core import RunnerCore
+from holdfast.client.handlers.scheduling.job import Call, CallState
+from holdfast.client.handlers.scheduling.partition_ownership import PartitionOwnership
+from holdfast.client.handlers.scheduling.queues import JobQueues
+from holdfast.client.handlers.scheduling.verdicts import Verdicts
 from holdfast.client.model.verdict import Outcome, Verdict
 
 

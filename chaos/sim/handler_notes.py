@@ -11,8 +11,8 @@ from holdfast.chaos.checker.history import History, Outcome
 from holdfast.chaos.members.notes import MemberNotes
 from holdfast.client.consuming.membership import Membership
 from holdfast.client.consuming.settles import milliseconds
-from holdfast.client.handlers.job import Call
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.scheduling.job import Call
 from holdfast.client.model import events, verdict
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, Delivery
 from holdfast.client.model.types import Record

@@ -13,7 +13,7 @@ from holdfast import Handler, SyncClient
 from holdfast.apply.importing import import_client, import_object
 from holdfast.apply.kind import Entries
 from holdfast.apply.toml_text import Keys, Table
-from holdfast.client.handlers.declared_groups import NOT_FOR_HANDLERS, DeclaredGroup, declared_groups
+from holdfast.client.handlers.groups.declared_groups import NOT_FOR_HANDLERS, DeclaredGroup, declared_groups
 from holdfast.common.group_position import is_group_position
 from holdfast.errors import UnavailableError
 from holdfast.settings.groups import GROUP_SETTINGS

@@ -37,11 +37,11 @@ from holdfast.client.calls.topics import TopicCalls
 from holdfast.client.calls.withdrawing import WithdrawalCalls
 from holdfast.client.consuming.consumer import Subscription
 from holdfast.client.consuming.membership import Membership
+from holdfast.client.handlers.calling.scope import Scope
+from holdfast.client.handlers.definition.subscriber import Around
 from holdfast.client.handlers.host import HandlerHost
-from holdfast.client.handlers.scope import Scope
+from holdfast.client.handlers.scheduling.suspects import THIS_PROCESS, Process
 from holdfast.client.handlers.starting import Starter
-from holdfast.client.handlers.subscriber import Around
-from holdfast.client.handlers.suspects import THIS_PROCESS, Process
 from holdfast.client.model.clock import Clock
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.health import ClientHealth

@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from holdfast.client.handlers.inbox_watch import Sighting, sighting_of
+from holdfast.client.handlers.calling.inbox_watch import Sighting, sighting_of
 from holdfast.client.model.handler_errors import RejectRecord
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record

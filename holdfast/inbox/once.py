@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, suppress
 from typing import Any, Final
 
-from holdfast.client.handlers.atomic_batch import AtomicBatch
-from holdfast.client.handlers.context import Context
-from holdfast.client.handlers.own_outcomes import comes_again
+from holdfast.client.handlers.calling.atomic_batch import AtomicBatch
+from holdfast.client.handlers.definition.context import Context
+from holdfast.client.handlers.scheduling.own_outcomes import comes_again
 from holdfast.client.model.types import Record
 from holdfast.inbox.marks import original_place
 

@@ -10,7 +10,7 @@ import logging
 import re
 from typing import Any
 
-from holdfast.client.handlers.classify import describe
+from holdfast.client.handlers.definition.classify import describe
 from holdfast.common.log_limit import LogLimit
 from holdfast.outbox.rows import Rows
 

@@ -10,11 +10,11 @@ from typing import Any
 
 from holdfast.client.consuming.link import Link
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.handlers.invoking import Apart
-from holdfast.client.handlers.job import Call, NotBegun
+from holdfast.client.handlers.calling.invoking import Apart
+from holdfast.client.handlers.definition.subscriber import Handler
+from holdfast.client.handlers.execution.side_calls import SideCall
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.handlers.side_calls import SideCall
-from holdfast.client.handlers.subscriber import Handler
+from holdfast.client.handlers.scheduling.job import Call, NotBegun
 from holdfast.client.model.events import Disconnected
 from holdfast.client.model.types import Record
 from holdfast.cluster.delivery.membership.hello import check_start

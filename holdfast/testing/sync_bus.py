@@ -13,8 +13,8 @@ from holdfast.client.blocking.client import SyncClient
 from holdfast.client.blocking.loop_thread import LoopThread
 from holdfast.client.calls.dead_letter_requests import DeadLetter
 from holdfast.client.client import Client
-from holdfast.client.handlers.subscriber import check_manager
-from holdfast.client.handlers.threads import run_calls_with
+from holdfast.client.handlers.definition.subscriber import check_manager
+from holdfast.client.handlers.execution.threads import run_calls_with
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
 from holdfast.testing.caller_thread import CallerThread

@@ -16,7 +16,7 @@ from sqlalchemy.util import await_only, greenlet_spawn
 
 import holdfast
 from holdfast import Record
-from holdfast.client.handlers.threads import run_calls_with
+from holdfast.client.handlers.execution.threads import run_calls_with
 from holdfast.inbox import PostgresInbox
 from tests.contract.ways import Simulated, Worker
 from tests.support.django_setup import set_up_django

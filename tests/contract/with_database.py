@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session, sessionmaker
 from sqlalchemy.util import await_only, greenlet_spawn
 
 from holdfast import Context, Record, subscriber
-from holdfast.client.handlers.threads import run_calls_with
+from holdfast.client.handlers.execution.threads import run_calls_with
 from holdfast.inbox import PostgresInbox
 from holdfast.integrations.sqlalchemy import Database
 from tests.contract.ways import Simulated, Worker

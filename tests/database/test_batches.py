@@ -12,8 +12,8 @@ import sqlalchemy as sa
 from sqlalchemy.util import await_only
 
 import holdfast
-from holdfast.client.handlers.atomic_batch import AtomicBatch
-from holdfast.client.handlers.job import LOST, Call, Job
+from holdfast.client.handlers.calling.atomic_batch import AtomicBatch
+from holdfast.client.handlers.scheduling.job import LOST, Call, Job
 from holdfast.inbox import SqlAlchemyInbox
 from holdfast.inbox.once import mark_call
 from tests.database.site import Effect

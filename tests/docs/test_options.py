@@ -6,7 +6,7 @@ import re
 from dataclasses import fields
 from pathlib import Path
 
-from holdfast.client.handlers.subscriber import Options, subscriber
+from holdfast.client.handlers.definition.subscriber import Options, subscriber
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "build" / "handlers.md").read_text()
 

@@ -10,8 +10,8 @@ from typing import Any
 
 from holdfast.client.consuming.consumer import NOTHING
 from holdfast.client.consuming.record_states import Obstacle
-from holdfast.client.handlers.job import Begin, Call, Decision, Settle
-from holdfast.client.handlers.subscriber import Options
+from holdfast.client.handlers.definition.subscriber import Options
+from holdfast.client.handlers.scheduling.job import Begin, Call, Decision, Settle
 from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import Outcome, Verdict
 from holdfast.errors import HoldfastError

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from holdfast.client.handlers.breaker import MAX_REST, Breaker, Circuit, CircuitState
+from holdfast.client.handlers.definition.breaker import MAX_REST, Breaker, Circuit, CircuitState
 from holdfast.errors import InvalidArgumentError
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from holdfast.client.consuming.settles import MAX_ERROR_BYTES
-from holdfast.client.handlers.classify import classify, cut, describe
+from holdfast.client.handlers.definition.classify import classify, cut, describe
 from holdfast.client.model.handler_errors import (
     ParkRecord,
     PayloadError,

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from holdfast.client.handlers.breaker import Breaker
-from holdfast.client.handlers.core import CANCEL_GRACE, RunnerCore
-from holdfast.client.handlers.job import Call, Cancel, Decision, Leave, Pause, Warn
+from holdfast.client.handlers.definition.breaker import Breaker
+from holdfast.client.handlers.scheduling.core import CANCEL_GRACE, RunnerCore
+from holdfast.client.handlers.scheduling.job import Call, Cancel, Decision, Leave, Pause, Warn
 from holdfast.client.model.handler_errors import PayloadError, RecordTaken, RejectRecord
 from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import Outcome, Verdict

@@ -8,9 +8,9 @@ from typing import Any
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from holdfast.client.handlers.breaker import Breaker
-from holdfast.client.handlers.core import RunnerCore
-from holdfast.client.handlers.job import (
+from holdfast.client.handlers.definition.breaker import Breaker
+from holdfast.client.handlers.scheduling.core import RunnerCore
+from holdfast.client.handlers.scheduling.job import (
     Begin,
     Call,
     CallState,

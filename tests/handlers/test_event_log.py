@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from holdfast.client.handlers.event_log import EventLog
+from holdfast.client.handlers.groups.event_log import EventLog
 from holdfast.client.model.events import Assigned, Disconnected, Paused, Welcomed
 from holdfast.errors import NoLeaderError
 

@@ -11,7 +11,7 @@ from typing_extensions import TypeAliasType
 
 import holdfast
 from holdfast import Retry, subscriber
-from holdfast.client.handlers.shared_member import combine
+from holdfast.client.handlers.definition.shared_member import combine
 from holdfast.client.model.encoding import to_value
 from holdfast.client.model.payloads import decoder_for
 from holdfast.errors import GroupConflictError

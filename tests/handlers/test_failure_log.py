@@ -14,12 +14,12 @@ from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 
 from holdfast.client.consuming.record_states import Obstacle
-from holdfast.client.handlers import core as core_module
-from holdfast.client.handlers.breaker import Breaker
+from holdfast.client.handlers.definition.breaker import Breaker
+from holdfast.client.handlers.definition.subscriber import Handler, subscriber
 from holdfast.client.handlers.host import HandlerHost
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.scheduling import core as core_module
 from holdfast.client.handlers.starting import Starter
-from holdfast.client.handlers.subscriber import Handler, subscriber
 from holdfast.client.model.events import Lost
 from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
 from holdfast.client.model.retry import Retry

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from holdfast import GroupPosition
-from holdfast.client.handlers.group_notes import log_positions
+from holdfast.client.handlers.groups.group_notes import log_positions
 from holdfast.errors import UnavailableError
 
 

@@ -11,8 +11,8 @@ from typer.testing import CliRunner
 import holdfast
 from holdfast import GroupDefinition, Retry, subscriber
 from holdfast.cli.commands.group import app
-from holdfast.client.handlers.group_changes import differences, updated
-from holdfast.client.handlers.group_setup import GroupSetup, other_topics
+from holdfast.client.handlers.groups.group_changes import differences, updated
+from holdfast.client.handlers.groups.group_setup import GroupSetup, other_topics
 from holdfast.client.model.groups import to_definition
 from holdfast.errors import GroupConflictError, PermissionDeniedError, UnknownGroupError
 from holdfast.testing import TestBus
@@ -118,7 +118,7 @@ async def test_a_waiting_handler_joins_again_only_when_the_cause_is_gone(bus, mo
             await bus.put_group("g", GroupDefinition(topics="a", ordering="key", where="json.n > 1"))
 
     paused = SimpleNamespace(sleep=sleep, get_running_loop=asyncio.get_running_loop, Lock=asyncio.Lock)
-    monkeypatch.setattr("holdfast.client.handlers.group_setup.asyncio", paused)
+    monkeypatch.setattr("holdfast.client.handlers.groups.group_setup.asyncio", paused)
     refused = handler("a", where="json.n > 1") if cause == "filter" else handler(["a", "new"])
     setup = GroupSetup(refused, lambda _: asyncio.sleep(0), alone=False)
     assert await setup.recover(bus._connected, GroupConflictError("it differs"))

@@ -12,8 +12,8 @@ from typing import Any, Literal
 import pytest
 
 from holdfast import Record, RejectRecord, Retry, Transaction, subscriber
-from holdfast.client.handlers.breaker import Breaker
-from holdfast.client.handlers.context import Context
+from holdfast.client.handlers.definition.breaker import Breaker
+from holdfast.client.handlers.definition.context import Context
 from holdfast.errors import ClosedError, GroupConflictError, InternalError, InvalidArgumentError
 from holdfast.testing import TestBus
 from tests.handlers import app

@@ -12,13 +12,13 @@ from typing import Any, Literal
 
 import pytest
 
-from holdfast.client.handlers import hooks as hooks_module
-from holdfast.client.handlers.core import RunnerCore
-from holdfast.client.handlers.job import Assign, Leave, Revoke
+from holdfast.client.handlers.definition import hooks as hooks_module
+from holdfast.client.handlers.definition.shared_member import combine
+from holdfast.client.handlers.definition.subscriber import Handler, subscriber
+from holdfast.client.handlers.execution.side_calls import SideCalls
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.handlers.shared_member import combine
-from holdfast.client.handlers.side_calls import SideCalls
-from holdfast.client.handlers.subscriber import Handler, subscriber
+from holdfast.client.handlers.scheduling.core import RunnerCore
+from holdfast.client.handlers.scheduling.job import Assign, Leave, Revoke
 from holdfast.client.model.events import Assigned, Revoking
 from holdfast.client.model.types import Record
 from holdfast.errors import InvalidArgumentError

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 import pytest
 
-from holdfast.client.handlers.signature import CONTEXT, PAYLOAD, RECORD, read
+from holdfast.client.handlers.definition.signature import CONTEXT, PAYLOAD, RECORD, read
 from holdfast.errors import InvalidArgumentError
 
 if TYPE_CHECKING:

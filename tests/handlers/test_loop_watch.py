@@ -9,8 +9,8 @@ import threading
 
 import pytest
 
+from holdfast.client.handlers.definition.subscriber import Handler, subscriber
 from holdfast.client.handlers.loop_watch import LoopWatch
-from holdfast.client.handlers.subscriber import Handler, subscriber
 from holdfast.client.model.types import Record
 
 

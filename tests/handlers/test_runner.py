@@ -17,14 +17,14 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from holdfast.client.handlers import core as core_module
 from holdfast.client.handlers import runner as runner_module
-from holdfast.client.handlers.breaker import Breaker
-from holdfast.client.handlers.context import Context
+from holdfast.client.handlers.definition.breaker import Breaker
+from holdfast.client.handlers.definition.context import Context
+from holdfast.client.handlers.definition.subscriber import Handler, subscriber
 from holdfast.client.handlers.host import HandlerHost, member_ids
 from holdfast.client.handlers.runner import Runner
+from holdfast.client.handlers.scheduling import core as core_module
 from holdfast.client.handlers.starting import Starter
-from holdfast.client.handlers.subscriber import Handler, subscriber
 from holdfast.client.model.events import Lost, Revoking
 from holdfast.client.model.handler_errors import ParkRecord, RejectRecord, RetryLater
 from holdfast.client.model.types import Record

@@ -8,7 +8,7 @@ import pytest
 
 from holdfast import Record, WorkerState, subscriber
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.handlers.slots import HEAD_START, HUNG_SECONDS
+from holdfast.client.handlers.scheduling.slots import HEAD_START, HUNG_SECONDS
 from holdfast.testing.clock import VirtualClock
 from tests.support.waiting import eventually
 

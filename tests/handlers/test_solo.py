@@ -9,7 +9,7 @@ import pytest
 
 from holdfast import GroupDefinition, Record, Retry, subscriber
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.handlers.suspects import PATIENCE, Process
+from holdfast.client.handlers.scheduling.suspects import PATIENCE, Process
 from holdfast.client.model.events import Lost
 from holdfast.testing.clock import VirtualClock
 from tests.support.waiting import eventually

@@ -12,10 +12,10 @@ from typing import Any, List  # noqa: UP035
 import msgspec
 import pytest
 
-from holdfast.client.handlers.breaker import Breaker
-from holdfast.client.handlers.context import Context
-from holdfast.client.handlers.signature import CONTEXT, PAYLOAD, RECORD, TRANSACTION, Values, read
-from holdfast.client.handlers.subscriber import Handler, Options, subscriber
+from holdfast.client.handlers.definition.breaker import Breaker
+from holdfast.client.handlers.definition.context import Context
+from holdfast.client.handlers.definition.signature import CONTEXT, PAYLOAD, RECORD, TRANSACTION, Values, read
+from holdfast.client.handlers.definition.subscriber import Handler, Options, subscriber
 from holdfast.client.model.handler_errors import PayloadError
 from holdfast.client.model.retry import Retry
 from holdfast.client.model.types import Record

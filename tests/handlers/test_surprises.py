@@ -11,7 +11,7 @@ import pytest
 
 from holdfast import GroupDefinition, Retry, subscriber
 from holdfast.cli.framework.setting_options import parse_options
-from holdfast.client.handlers.group_notes import handler_names
+from holdfast.client.handlers.groups.group_notes import handler_names
 from holdfast.cluster.levels import LATEST
 from holdfast.settings.group_rules import with_changes
 from holdfast.settings.groups import GROUP_SETTINGS

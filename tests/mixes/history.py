@@ -6,7 +6,7 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass, field
 
-from holdfast.client.handlers.core import CANCEL_GRACE
+from holdfast.client.handlers.scheduling.core import CANCEL_GRACE
 
 from .drawing import Mix
 

@@ -8,7 +8,7 @@ import pytest
 
 import holdfast
 from holdfast.cli.run import run
-from holdfast.client.handlers.group_changes import updated
+from holdfast.client.handlers.groups.group_changes import updated
 from holdfast.client.model.groups import to_definition
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.topics import TOPIC_LIMITS

@@ -9,7 +9,7 @@ import pytest
 
 import holdfast
 from holdfast.cli.run import command_tree, run
-from holdfast.client.handlers.subscriber import Options
+from holdfast.client.handlers.definition.subscriber import Options
 from holdfast.settings.groups import GROUP_SETTINGS, RETRY_SETTINGS
 from holdfast.settings.topics import TOPIC_LIMITS, TOPIC_SETTINGS
 from holdfast.v1 import bus_pb2, topics_pb2

@@ -12,7 +12,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from holdfast import Record, Retry, Transaction, subscriber
-from holdfast.client.handlers.shared_member import _shared_options
+from holdfast.client.handlers.definition.shared_member import _shared_options
 from holdfast.client.publishing import merged_commits
 from holdfast.client.transport.connection import Connection
 from holdfast.errors import OutcomeUnknownError, OverloadedError, UnavailableError

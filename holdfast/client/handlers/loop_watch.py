@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from types import CodeType, FrameType
 from typing import Any
 
-from holdfast.client.handlers.subscriber import Handler
+from holdfast.client.handlers.definition.subscriber import Handler
 
 logger = logging.getLogger(__name__)
 

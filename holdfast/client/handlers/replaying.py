@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
-from holdfast.client.handlers.timers import Timers
+from holdfast.client.handlers.execution.timers import Timers
 from holdfast.client.model.events import ReplayOffered
 from holdfast.errors import ClosedError, HoldfastError, UnknownReplayError
 from holdfast.text.advice_log import advice_logger

@@ -12,9 +12,11 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from holdfast.client.consuming.membership import Membership
-from holdfast.client.handlers.event_log import EventLog
-from holdfast.client.handlers.group_changes import combined
-from holdfast.client.handlers.group_notes import (
+from holdfast.client.handlers.calling.scope import Scope
+from holdfast.client.handlers.definition.subscriber import Handler, Options
+from holdfast.client.handlers.groups.event_log import EventLog
+from holdfast.client.handlers.groups.group_changes import combined
+from holdfast.client.handlers.groups.group_notes import (
     ReadPosition,
     handler_names,
     leftover_warnings,
@@ -22,7 +24,7 @@ from holdfast.client.handlers.group_notes import (
     recreation_warning,
     rival_warning,
 )
-from holdfast.client.handlers.group_setup import (
+from holdfast.client.handlers.groups.group_setup import (
     GroupSetup,
     IsBlocked,
     Routes,
@@ -33,9 +35,7 @@ from holdfast.client.handlers.group_setup import (
     routes_around,
 )
 from holdfast.client.handlers.runner import Runner
-from holdfast.client.handlers.scope import Scope
-from holdfast.client.handlers.subscriber import Handler, Options
-from holdfast.client.handlers.suspects import Process
+from holdfast.client.handlers.scheduling.suspects import Process
 from holdfast.client.model.events import Disconnected, ReplayOffered, SubscriptionEvent, Welcomed
 from holdfast.client.model.groups import from_definition
 from holdfast.client.model.types import Record, TopicInfo

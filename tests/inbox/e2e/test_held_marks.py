@@ -315,7 +315,7 @@ def test_a_short_statement_timeout_does_not_turn_the_wait_into_a_failure(db):
             db.frozen.rollback()
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("holdfast.client.handlers.inbox_watch._WAIT", 5)
+        patch.setattr("holdfast.client.handlers.calling.inbox_watch._WAIT", 5)
         assert play(db, handle, ["a0"], {"a0"}) == (["a0"], [])
 
 

@@ -10,7 +10,7 @@ from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags, TraceState
 
-from holdfast.client.handlers import spans
+from holdfast.client.handlers.calling import spans
 from holdfast.client.model.inputs import to_headers
 from holdfast.client.model.trace_headers import extract, make_inject, no_context
 from holdfast.client.telemetry.publish_spans import PublishSpans

@@ -11,7 +11,7 @@ import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.client.consuming.lease_clock import LeaseClock
-from holdfast.client.handlers.prefetch import Prefetch
+from holdfast.client.handlers.scheduling.prefetch import Prefetch
 from holdfast.client.publishing.commit import Commit
 from holdfast.client.publishing.reservations import Reservations
 from holdfast.common.reservations import LARGE_BYTES

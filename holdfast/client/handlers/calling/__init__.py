@@ -1,0 +1,1 @@
+"""Makes one call of a handler, and reports it in traces and logs."""

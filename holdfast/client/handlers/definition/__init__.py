@@ -1,0 +1,1 @@
+"""Defines handlers, their options and arguments, and which handler takes a record."""

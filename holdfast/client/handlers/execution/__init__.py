@@ -1,0 +1,1 @@
+"""Provides the threads, timers and context variables with which users' functions run."""

@@ -1,0 +1,1 @@
+"""Decides which record begins when, and what its outcome is."""
