@@ -16,7 +16,7 @@ from typing import Any, TypeVar, cast
 
 from holdfast import Client, GroupDefinition
 from holdfast.chaos.sim.cluster import Divergence, SimCluster, SimNode
-from holdfast.chaos.sim.disk import SimStore
+from holdfast.chaos.sim.environment.disk import SimStore
 from holdfast.chaos.sim.services import Front
 from holdfast.client.options import ClientOptions
 from holdfast.cluster.levels import LATEST

@@ -10,9 +10,9 @@ integration tests.
 """
 
 from holdfast.chaos.sim.cluster import Divergence, SimCall, SimCluster, SimNode
+from holdfast.chaos.sim.environment.network import SimNetwork, SimTransport
+from holdfast.chaos.sim.environment.world import NodeClock, World
 from holdfast.chaos.sim.machine import LedgerMachine, record_op
-from holdfast.chaos.sim.network import SimNetwork, SimTransport
-from holdfast.chaos.sim.world import NodeClock, World
 
 __all__ = [
     "Divergence",

@@ -18,13 +18,13 @@ from functools import partial
 from multiprocessing.pool import Pool
 from pathlib import Path
 
-from holdfast.chaos.sim.plan import GUESTS, LATEST_GUESTS, SCENARIOS, Plan
-from holdfast.chaos.sim.planfile import read_plans, to_line
-from holdfast.chaos.sim.planner import make_plan, with_guests
+from holdfast.chaos.sim.plans.plan import GUESTS, LATEST_GUESTS, SCENARIOS, Plan
+from holdfast.chaos.sim.plans.planfile import read_plans, to_line
+from holdfast.chaos.sim.plans.planner import make_plan, with_guests
+from holdfast.chaos.sim.plans.shrink import shrink
 from holdfast.chaos.sim.run import Outcome, run
 from holdfast.chaos.sim.sabotage import NONE, SABOTAGES, Sabotage
 from holdfast.chaos.sim.seeds import begin_in_pool, quiet, run_plan, run_seed
-from holdfast.chaos.sim.shrink import shrink
 
 _PROGRESS_S = 10.0
 _CHUNK = 8

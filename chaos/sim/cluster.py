@@ -10,12 +10,12 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol
 
-from holdfast.chaos.sim.bucket import FaultyBucket
-from holdfast.chaos.sim.cold_disk import ColdDisk
-from holdfast.chaos.sim.disk import PowerCut, SimStore
+from holdfast.chaos.sim.environment.bucket import FaultyBucket
+from holdfast.chaos.sim.environment.cold_disk import ColdDisk
+from holdfast.chaos.sim.environment.disk import PowerCut, SimStore
+from holdfast.chaos.sim.environment.network import SimNetwork, SimTransport, address_of, peer_address_of
+from holdfast.chaos.sim.environment.world import NodeClock, World
 from holdfast.chaos.sim.machine import LedgerMachine, record_op
-from holdfast.chaos.sim.network import SimNetwork, SimTransport, address_of, peer_address_of
-from holdfast.chaos.sim.world import NodeClock, World
 from holdfast.cluster import events as engine_events
 from holdfast.cluster.configuration import Configuration, Member, founding
 from holdfast.cluster.engine import Engine, EngineSettings

@@ -16,13 +16,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from holdfast.chaos.sim.plan import LATEST_GUESTS, Plan
-from holdfast.chaos.sim.planfile import from_line, to_line
-from holdfast.chaos.sim.planner import make_plan, with_guests
+from holdfast.chaos.sim.plans.plan import LATEST_GUESTS, Plan
+from holdfast.chaos.sim.plans.planfile import from_line, to_line
+from holdfast.chaos.sim.plans.planner import make_plan, with_guests
+from holdfast.chaos.sim.plans.shrink import shrink
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.sabotage import SABOTAGES, Sabotage
 from holdfast.chaos.sim.seeds import quiet
-from holdfast.chaos.sim.shrink import shrink
 
 _FILE = Path(__file__).with_name("found.txt")
 _HEAD = """\

@@ -14,44 +14,44 @@ from holdfast.chaos.checker import Violation, judge
 from holdfast.chaos.checker.delivery_events import Conditions
 from holdfast.chaos.checker.history import Fault, History, Leader, Publish, Replica
 from holdfast.chaos.checker.history import Outcome as CallOutcome
-from holdfast.chaos.sim.archiving import ArchiveWatch
+from holdfast.chaos.sim.checks.group_watch import GroupWatch
+from holdfast.chaos.sim.checks.groups_at_rest import read_group
+from holdfast.chaos.sim.checks.liveness import Progress
+from holdfast.chaos.sim.checks.load_watch import LoadWatch
+from holdfast.chaos.sim.checks.oracle import Oracle
+from holdfast.chaos.sim.checks.promises import violation
+from holdfast.chaos.sim.checks.replicas import Trims, differing_rows, read_replicas
+from holdfast.chaos.sim.checks.work_progress import WorkProgress
+from holdfast.chaos.sim.clients.archiving import ArchiveWatch
+from holdfast.chaos.sim.clients.compaction import read_twin
+from holdfast.chaos.sim.clients.erasers import erasures_have_finished, read_erasures
+from holdfast.chaos.sim.clients.floods import NARROW_BYTES
+from holdfast.chaos.sim.clients.gatekeepers import read_access
+from holdfast.chaos.sim.clients.prober import Prober
+from holdfast.chaos.sim.clients.routing import read_routes, routes_have_caught_up
+from holdfast.chaos.sim.clients.timers import caught_up, read_timers
+from holdfast.chaos.sim.clients.withdrawers import read_withdrawals
+from holdfast.chaos.sim.clients.workloads import Workloads
 from holdfast.chaos.sim.cluster import Divergence, SimCluster, SimNode
-from holdfast.chaos.sim.cold_data import ColdData
-from holdfast.chaos.sim.compaction import read_twin
-from holdfast.chaos.sim.copies import Copies
-from holdfast.chaos.sim.erasers import erasures_have_finished, read_erasures
-from holdfast.chaos.sim.floods import NARROW_BYTES
-from holdfast.chaos.sim.gatekeepers import read_access
-from holdfast.chaos.sim.group_watch import GroupWatch
-from holdfast.chaos.sim.groups_at_rest import read_group
-from holdfast.chaos.sim.liveness import Progress
-from holdfast.chaos.sim.load_watch import LoadWatch
-from holdfast.chaos.sim.loop import Spinning
-from holdfast.chaos.sim.lost_disks import LostDisks
-from holdfast.chaos.sim.nemesis import Nemesis
-from holdfast.chaos.sim.network import address_of
-from holdfast.chaos.sim.oracle import Oracle
-from holdfast.chaos.sim.order import Moments
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.prober import Prober
-from holdfast.chaos.sim.promises import violation
-from holdfast.chaos.sim.refusals import random_refusals
-from holdfast.chaos.sim.replicas import Trims, differing_rows, read_replicas
-from holdfast.chaos.sim.reshaping import Rebalance
-from holdfast.chaos.sim.restores import Restores
-from holdfast.chaos.sim.rollbacks import Rollbacks
-from holdfast.chaos.sim.routing import read_routes, routes_have_caught_up
+from holdfast.chaos.sim.environment.loop import Spinning
+from holdfast.chaos.sim.environment.network import address_of
+from holdfast.chaos.sim.environment.world import BEGIN
+from holdfast.chaos.sim.faults.nemesis import Nemesis
+from holdfast.chaos.sim.faults.order import Moments
+from holdfast.chaos.sim.faults.refusals import random_refusals
+from holdfast.chaos.sim.faults.reshaping import Rebalance
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
-from holdfast.chaos.sim.scenario import Scenario
+from holdfast.chaos.sim.scenarios.cold_data import ColdData
+from holdfast.chaos.sim.scenarios.copies import Copies
+from holdfast.chaos.sim.scenarios.lost_disks import LostDisks
+from holdfast.chaos.sim.scenarios.restores import Restores
+from holdfast.chaos.sim.scenarios.rollbacks import Rollbacks
+from holdfast.chaos.sim.scenarios.scenario import Scenario
+from holdfast.chaos.sim.scenarios.site_loss import SiteLoss
+from holdfast.chaos.sim.scenarios.site_switch import SiteSwitch
 from holdfast.chaos.sim.services import Front
-from holdfast.chaos.sim.site_loss import SiteLoss
-from holdfast.chaos.sim.site_switch import SiteSwitch
 from holdfast.chaos.sim.timeline import Timeline
-from holdfast.chaos.sim.timers import caught_up, read_timers
-from holdfast.chaos.sim.withdrawers import read_withdrawals
-from holdfast.chaos.sim.work_progress import WorkProgress
-from holdfast.chaos.sim.workloads import Workloads
-from holdfast.chaos.sim.world import BEGIN
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.scrub import Scrub

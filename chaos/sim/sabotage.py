@@ -21,17 +21,15 @@ from dataclasses import dataclass
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from holdfast.chaos.sim import (
+from holdfast.chaos.sim.bugs import (
     access_bugs,
     archive_bugs,
     blame_bugs,
     cold_bugs,
-    compaction,
     copy_bugs,
     cut_bugs,
     delivery_bugs,
     erasure_bugs,
-    filters,
     handler_bugs,
     load_bugs,
     member_bugs,
@@ -44,8 +42,9 @@ from holdfast.chaos.sim import (
     route_bugs,
     timer_bugs,
 )
-from holdfast.chaos.sim.disk import SimStore
-from holdfast.chaos.sim.planting import replaced, together
+from holdfast.chaos.sim.bugs.planting import replaced, together
+from holdfast.chaos.sim.clients import compaction, filters
+from holdfast.chaos.sim.environment.disk import SimStore
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.membership.sessions import Session

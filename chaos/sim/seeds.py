@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 import signal
 
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.plans.plan import Plan
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import Outcome, run
 from holdfast.chaos.sim.sabotage import NONE, SABOTAGES
 

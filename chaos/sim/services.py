@@ -10,8 +10,8 @@ from typing import Any, Literal
 import grpc
 
 from holdfast.chaos.sim.cluster import SimCluster, SimNode
-from holdfast.chaos.sim.loop import Loops, SimLoop
-from holdfast.chaos.sim.network import address_of, peer_address_of
+from holdfast.chaos.sim.environment.loop import Loops, SimLoop
+from holdfast.chaos.sim.environment.network import address_of, peer_address_of
 from holdfast.chaos.sim.rpc import ClientNetwork, SimServer, open_channel
 from holdfast.client.client import Client
 from holdfast.client.options import CHANNEL_OPTIONS, ClientOptions

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from holdfast.chaos.sim.cluster import SimCluster
+from holdfast.chaos.sim.environment.network import address_of, peer_address_of
 from holdfast.chaos.sim.machine import LedgerMachine
-from holdfast.chaos.sim.network import address_of, peer_address_of
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.engine import EngineSettings
 from holdfast.cluster.levels import LATEST

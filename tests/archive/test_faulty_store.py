@@ -1,8 +1,8 @@
 """The simulator's guest ``archive`` passes with a faulty store, and notices an archive that stands still."""
 
 from holdfast.chaos.sim.__main__ import main
-from holdfast.chaos.sim.bucket import FaultyBucket
-from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.environment.bucket import FaultyBucket
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.run import run
 from holdfast.cluster.levels import LATEST
 
@@ -26,5 +26,5 @@ def test_records_that_stay_local_are_noticed(monkeypatch):
             await write(self, name, data)
 
     monkeypatch.setattr(FaultyBucket, "write", lose_chunks)
-    monkeypatch.setattr("holdfast.chaos.sim.archiving._FINISH_S", 2.0)
+    monkeypatch.setattr("holdfast.chaos.sim.clients.archiving._FINISH_S", 2.0)
     assert {each.promise for each in run(SHORT).violations} == {"archive-stuck"}

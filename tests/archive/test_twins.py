@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from holdfast.chaos.sim import services
-from holdfast.chaos.sim.twin import Twin
+from holdfast.chaos.sim.clients.twin import Twin
 from holdfast.cluster.archive.ownership import TRACES, trace_name
 from holdfast.cluster.configuration import Parent
 from holdfast.cluster.levels import LATEST

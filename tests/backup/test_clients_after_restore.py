@@ -7,10 +7,10 @@ from dataclasses import replace
 import grpc
 import pytest
 
-from holdfast.chaos.sim.network import address_of
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.restores import Restores
+from holdfast.chaos.sim.environment.network import address_of
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.sabotage import NONE
+from holdfast.chaos.sim.scenarios.restores import Restores
 from holdfast.client.model.events import AckRefused, Lost
 from holdfast.client.model.groups import GroupDefinition, Retry
 from holdfast.client.options import ClientOptions

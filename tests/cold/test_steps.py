@@ -3,11 +3,11 @@
 import pytest
 
 from holdfast import GroupDefinition
-from holdfast.chaos.sim.cold_data import READERS, REMOVERS, ColdData
-from holdfast.chaos.sim.cold_disk import ColdView
-from holdfast.chaos.sim.disk import EMPTY_DISK
-from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.environment.cold_disk import ColdView
+from holdfast.chaos.sim.environment.disk import EMPTY_DISK
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.sabotage import NONE
+from holdfast.chaos.sim.scenarios.cold_data import READERS, REMOVERS, ColdData
 from holdfast.cluster.delivery.group.join import lease_recovery
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.disk_reads import DiskReads
@@ -104,7 +104,7 @@ def test_a_worker_that_returns_late_keeps_its_cold_records(monkeypatch):
 
     kept, check_start, resume = [], subscribe.check_start, lease_recovery.resume
     monkeypatch.setattr(lease_recovery, "resume", noting)
-    monkeypatch.setattr("holdfast.chaos.sim.cold_disk.LONGEST_WAIT_S", 0.02)
+    monkeypatch.setattr("holdfast.chaos.sim.environment.cold_disk.LONGEST_WAIT_S", 0.02)
     monkeypatch.setitem(READERS, "claims", step)
     assert play("claims") == []
     assert [(each.base, list(each.runs)) for each in kept] == [(10, [0, 50])]

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from holdfast.chaos.checker.delivery_events import LagRead
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.planner import make_plan
-from holdfast.chaos.sim.planting import replaced
+from holdfast.chaos.sim.bugs.planting import replaced
+from holdfast.chaos.sim.plans.plan import Plan
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
 from holdfast.cluster.delivery.group.send.skipping import Skipping

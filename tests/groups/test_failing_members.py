@@ -9,10 +9,10 @@ import msgspec
 import pytest
 
 from holdfast.chaos.checker.delivery_events import GroupDefined, Handed, SessionOver, Told
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.clients.workers import Worker
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
-from holdfast.chaos.sim.workers import Worker
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.common.offset_runs import Range
 from holdfast.storage import retries

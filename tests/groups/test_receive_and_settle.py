@@ -14,9 +14,9 @@ import pytest
 
 from holdfast.chaos.checker.delivery_events import GroupDefined, Handed, Received, Told
 from holdfast.chaos.checker.history import History
-from holdfast.chaos.sim.callers import Caller, Calls
-from holdfast.chaos.sim.plan import FIRST_EDITION
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.clients.callers import Caller, Calls
+from holdfast.chaos.sim.plans.plan import FIRST_EDITION
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.rpc.services.consume.receive_tokens import decode

@@ -9,8 +9,8 @@ import pytest
 
 from holdfast.chaos.checker.delivery_events import SessionOver, Told, Transacted
 from holdfast.chaos.checker.handler_events import Called, Hooked
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.plans.plan import Plan
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
 from holdfast.client.consuming.membership import Membership

@@ -2,7 +2,7 @@
 
 import pytest
 
-from holdfast.chaos.sim import recall_bugs
+from holdfast.chaos.sim.bugs import recall_bugs
 from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.cluster.delivery.partition.suspect_turns import SuspectTurns
 from tests.support.seeds import SEED

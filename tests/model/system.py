@@ -14,8 +14,8 @@ from typing import get_args
 import httpx
 
 from holdfast import Client
-from holdfast.chaos.sim.loop import Loops
-from holdfast.chaos.sim.world import World
+from holdfast.chaos.sim.environment.loop import Loops
+from holdfast.chaos.sim.environment.world import World
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.effects import Effects
 from holdfast.rpc.features.archive.bucket import MemoryBucket

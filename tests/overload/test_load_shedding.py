@@ -8,8 +8,8 @@ from collections import Counter, defaultdict
 
 import pytest
 
-from holdfast.chaos.sim.loop import Loops
-from holdfast.chaos.sim.world import World
+from holdfast.chaos.sim.environment.loop import Loops
+from holdfast.chaos.sim.environment.world import World
 from holdfast.cluster.results import QueueTimes
 from holdfast.common.priorities import Priority
 from holdfast.errors import OverloadedError, UnavailableError

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from holdfast.chaos.sim.loop import Loops
-from holdfast.chaos.sim.world import World
+from holdfast.chaos.sim.environment.loop import Loops
+from holdfast.chaos.sim.environment.world import World
 from holdfast.common.priorities import Priority
 from holdfast.errors import QuotaExceededError, UnavailableError
 from holdfast.rpc.node.bridge import EngineBridge

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from holdfast.chaos.sim.fault import Fault
-from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.plans.fault import Fault
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.run import run
 from holdfast.client.publishing.reservations import Reservations
 

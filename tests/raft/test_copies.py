@@ -3,7 +3,7 @@
 import pytest
 
 from holdfast.chaos.sim.cluster import SimCluster
-from holdfast.chaos.sim.copies import members_at
+from holdfast.chaos.sim.scenarios.copies import members_at
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.ports import IN_USE
 from holdfast.cluster.raft.settings import EngineSettings

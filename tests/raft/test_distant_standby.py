@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from holdfast.chaos.sim import SimCluster
-from holdfast.chaos.sim.network import address_of, peer_address_of
+from holdfast.chaos.sim.environment.network import address_of, peer_address_of
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.levels import LATEST

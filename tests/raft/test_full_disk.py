@@ -6,7 +6,7 @@ import pytest
 
 from holdfast.chaos.sim import SimCluster, SimNode
 from holdfast.chaos.sim.cluster import SimCall
-from holdfast.chaos.sim.disk import EMPTY_DISK
+from holdfast.chaos.sim.environment.disk import EMPTY_DISK
 from holdfast.cluster import events
 from holdfast.cluster.commands import decode_entry, encode_audited, encode_op
 from holdfast.errors import StorageFullError

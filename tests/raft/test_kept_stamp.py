@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from holdfast.chaos.sim import LedgerMachine, SimCluster, SimNode
-from holdfast.chaos.sim.storm import SHORT_LOG
+from holdfast.chaos.sim.faults.storm import SHORT_LOG
 from holdfast.cluster.erasure.vacuum import vacuum
 from holdfast.storage import journal
 from holdfast.storage.port import Table

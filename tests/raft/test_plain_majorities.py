@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.chaos.sim.disk import SimStore
+from holdfast.chaos.sim.environment.disk import SimStore
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.catch_up import CatchUp

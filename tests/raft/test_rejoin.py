@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from holdfast.chaos.sim import Divergence, SimCluster, SimNode
-from holdfast.chaos.sim.storm import SHORT_LOG
+from holdfast.chaos.sim.faults.storm import SHORT_LOG
 from holdfast.cluster import events
 from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.cures import ALL

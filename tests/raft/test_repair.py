@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from holdfast.chaos.sim import SimCluster, SimNode
-from holdfast.chaos.sim.storm import SHORT_LOG
+from holdfast.chaos.sim.faults.storm import SHORT_LOG
 from holdfast.cluster import events
 from holdfast.cluster.engine import EngineSettings
 from holdfast.cluster.levels import LATEST

@@ -8,7 +8,7 @@ import google_crc32c
 import pytest
 
 from holdfast.chaos.sim import SimCluster, SimNode
-from holdfast.chaos.sim.storm import SHORT_LOG
+from holdfast.chaos.sim.faults.storm import SHORT_LOG
 from holdfast.cluster import events
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.v1 import peer_pb2

@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from holdfast.chaos.sim import Divergence, SimCluster
-from holdfast.chaos.sim.storm import SHORT_LOG, storm
+from holdfast.chaos.sim.faults.storm import SHORT_LOG, storm
 from holdfast.cluster.raft.cures import ALL
 
 

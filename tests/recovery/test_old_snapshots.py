@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from holdfast.chaos.sim.network import address_of, peer_address_of
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.planner import make_plan
-from holdfast.chaos.sim.rollbacks import Rollbacks
+from holdfast.chaos.sim.environment.network import address_of, peer_address_of
+from holdfast.chaos.sim.plans.plan import Plan
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.sabotage import NONE
+from holdfast.chaos.sim.scenarios.rollbacks import Rollbacks
 from holdfast.cli.commands.export_lost import export_lost
 from holdfast.client.options import ClientOptions
 from holdfast.cluster.erasure.vacuum import vacuum

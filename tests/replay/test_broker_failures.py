@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from holdfast import GroupDefinition
-from holdfast.chaos.sim.restores import Restores
+from holdfast.chaos.sim.scenarios.restores import Restores
 from holdfast.client.model.error_text import with_traceback
 from holdfast.client.tables import follower
 from holdfast.client.transport import near_broker

@@ -9,10 +9,10 @@ import pytest
 
 from holdfast.chaos.checker.promises import PROMISES
 from holdfast.chaos.drills.catalog import DRILLS, ORDER
-from holdfast.chaos.sim import promises as simulator
-from holdfast.chaos.sim.changes import CHANGES
-from holdfast.chaos.sim.losses import LOSSES
-from holdfast.chaos.sim.plan import KINDS
+from holdfast.chaos.sim.checks import promises as simulator
+from holdfast.chaos.sim.plans.changes import CHANGES
+from holdfast.chaos.sim.plans.losses import LOSSES
+from holdfast.chaos.sim.plans.plan import KINDS
 from holdfast.chaos.sim.sabotage import SABOTAGES
 from holdfast.rpc.settings import Settings
 

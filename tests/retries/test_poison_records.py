@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from holdfast.chaos.checker.delivery_events import DeadLetter, Handed, SessionOver
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.plans.plan import Plan
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from holdfast.chaos.sim.network import address_of
-from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.environment.network import address_of
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.sabotage import NONE
-from holdfast.chaos.sim.site_loss import SiteLoss
+from holdfast.chaos.sim.scenarios.site_loss import SiteLoss
 from holdfast.client.options import ClientOptions
 from holdfast.cluster import promotion
 from holdfast.cluster.levels import LATEST

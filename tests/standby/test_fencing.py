@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from holdfast.chaos.sim.cluster import Asked
-from holdfast.chaos.sim.network import peer_address_of
+from holdfast.chaos.sim.environment.network import peer_address_of
 from holdfast.storage import incarnation
 from tests.support.replica_kit import delete
 

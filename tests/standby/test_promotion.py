@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 import typer
 
-from holdfast.chaos.sim.network import address_of, peer_address_of
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.environment.network import address_of, peer_address_of
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import run
 from holdfast.cli.actions.member_checks import still_to_remove
 from holdfast.cli.commands.export_lost import export_lost

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from holdfast.chaos.sim.network import address_of
+from holdfast.chaos.sim.environment.network import address_of
 from holdfast.chaos.sim.services import Front
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.errors import HistoryChangedError, InvalidArgumentError

@@ -2,9 +2,9 @@
 
 import pytest
 
-from holdfast.chaos.sim.fault import Fault
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.plans.fault import Fault
+from holdfast.chaos.sim.plans.plan import Plan
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import run
 from holdfast.cluster.levels import LATEST
 

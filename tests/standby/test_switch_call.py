@@ -8,7 +8,7 @@ import pytest
 
 from holdfast import GroupDefinition
 from holdfast.chaos.sim.cluster import SimCluster
-from holdfast.chaos.sim.network import address_of, peer_address_of
+from holdfast.chaos.sim.environment.network import address_of, peer_address_of
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.sites import two_sites
 from holdfast.cluster.engine import EngineSettings

@@ -8,8 +8,8 @@ from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any, ParamSpec
 
-from holdfast.chaos.sim.loop import Loops
-from holdfast.chaos.sim.world import World
+from holdfast.chaos.sim.environment.loop import Loops
+from holdfast.chaos.sim.environment.world import World
 from holdfast.rpc.node.clock import SystemClock
 
 _P = ParamSpec("_P")

@@ -6,7 +6,7 @@ import logging
 import pytest
 
 from holdfast import BacklogLimit, GroupDefinition
-from holdfast.chaos.sim.disk import EMPTY_DISK
+from holdfast.chaos.sim.environment.disk import EMPTY_DISK
 from holdfast.cluster.levels import LATEST
 from tests.support.sim_stage import OPTIONS, Stage
 

@@ -10,10 +10,10 @@ from typing import Any, Protocol
 
 import grpc
 
-from holdfast.chaos.sim.loop import SimLoop
+from holdfast.chaos.sim.environment.loop import SimLoop
+from holdfast.chaos.sim.environment.world import Entry, World
 from holdfast.chaos.sim.rpc.network import ClientNetwork, ServerEnd, Wire
 from holdfast.chaos.sim.rpc.status import OK, OVERHEAD, WINDOW, Metadata, Status
-from holdfast.chaos.sim.world import Entry, World
 
 EOF: Any = grpc.aio.EOF  # type: ignore[attr-defined]
 

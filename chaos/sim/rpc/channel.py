@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import grpc
 
-from holdfast.chaos.sim.loop import SimLoop
+from holdfast.chaos.sim.environment.loop import SimLoop
 from holdfast.chaos.sim.rpc.calls import ClientCall, StreamCall, UnaryCall
 from holdfast.chaos.sim.rpc.network import ClientNetwork, Wire
 from holdfast.chaos.sim.rpc.status import UNAVAILABLE, Status

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Literal, Protocol
 
+from holdfast.chaos.sim.environment.world import World
 from holdfast.chaos.sim.rpc.status import UNAVAILABLE, Status
-from holdfast.chaos.sim.world import World
 
 #: When a silent peer is given up (seconds after the silence began): by clients, by servers.
 CLIENT_KEEPALIVE = (10.0, 15.0)

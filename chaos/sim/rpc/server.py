@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, NoReturn
 
 import grpc
 
-from holdfast.chaos.sim.loop import SimLoop
+from holdfast.chaos.sim.environment.loop import SimLoop
 from holdfast.chaos.sim.rpc.calls import ClientCall, StreamCall, UnaryCall
 from holdfast.chaos.sim.rpc.network import Wire
 from holdfast.chaos.sim.rpc.status import OK, OVERHEAD, WINDOW, Metadata, Status

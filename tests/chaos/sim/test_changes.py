@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from holdfast.chaos.sim.checks.replicas import differing_rows
 from holdfast.chaos.sim.cluster import SimCluster
-from holdfast.chaos.sim.fault import Fault
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.replicas import differing_rows
+from holdfast.chaos.sim.plans.fault import Fault
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.run import NONE, Run
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings

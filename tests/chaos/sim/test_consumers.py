@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from holdfast.chaos.checker.history import History
-from holdfast.chaos.sim.consumers import Consumer
+from holdfast.chaos.sim.clients.consumers import Consumer
 from tests.support.sim_callers import CallerStage
 
 

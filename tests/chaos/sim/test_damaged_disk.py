@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
-from holdfast.chaos.sim.network import address_of
-from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.clients.workers import Worker
+from holdfast.chaos.sim.environment.network import address_of
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.run import Run
 from holdfast.chaos.sim.sabotage import NONE
-from holdfast.chaos.sim.workers import Worker
 from holdfast.errors import UnknownGroupError
 from holdfast.storage.port import Table
 

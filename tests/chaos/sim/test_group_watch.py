@@ -8,12 +8,12 @@ import pytest
 
 from holdfast.chaos.checker.delivery_events import Reshaped
 from holdfast.chaos.checker.history import History
+from holdfast.chaos.sim.checks.group_watch import GroupWatch
+from holdfast.chaos.sim.clients.workers import Work
 from holdfast.chaos.sim.cluster import SimCluster
-from holdfast.chaos.sim.group_watch import GroupWatch
-from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.run import Run
 from holdfast.chaos.sim.sabotage import NONE
-from holdfast.chaos.sim.workers import Work
 from holdfast.storage.port import Table
 
 QUIET = Plan(7, 3, 1, 3.0, ())

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from holdfast.chaos.sim.cluster import SimCluster
-from holdfast.chaos.sim.network import SimTransport
-from holdfast.chaos.sim.plan import SETTINGS
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.environment.network import SimTransport
+from holdfast.chaos.sim.plans.plan import SETTINGS
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import run
 from holdfast.cluster.ports import PeerMessage, TransportEvent
 from holdfast.cluster.raft.settings import EngineSettings
@@ -88,6 +88,6 @@ def test_the_path_of_large_appends_does_not_change_the_trace() -> None:
         with pytest.MonkeyPatch.context() as patch:
             changed = [*SETTINGS]
             changed[plan.settings] = replace(known, apart_bytes=apart_bytes)
-            patch.setattr("holdfast.chaos.sim.plan.SETTINGS", changed)
+            patch.setattr("holdfast.chaos.sim.plans.plan.SETTINGS", changed)
             traces.add(run(plan).trace)
     assert len(traces) == 1

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from holdfast.chaos.sim.fault import Fault
-from holdfast.chaos.sim.floods import NARROW_BYTES
-from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.clients.floods import NARROW_BYTES
+from holdfast.chaos.sim.plans.fault import Fault
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.run import Run
 from holdfast.chaos.sim.sabotage import NONE, SABOTAGES
 

@@ -9,13 +9,13 @@ import msgspec
 import pytest
 
 from holdfast.chaos.sim.cluster import SimCluster
-from holdfast.chaos.sim.loop import Loops
-from holdfast.chaos.sim.order import TOLD, Moments
-from holdfast.chaos.sim.plan import LONGEST, Order
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.environment.loop import Loops
+from holdfast.chaos.sim.environment.world import BEGIN, TICKS, World
+from holdfast.chaos.sim.faults.order import TOLD, Moments
+from holdfast.chaos.sim.plans.plan import LONGEST, Order
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.services import Front, _Sink
-from holdfast.chaos.sim.world import BEGIN, TICKS, World
 from holdfast.cluster.results import Progress, Role
 from holdfast.cluster.state.machine import StateMachine
 

@@ -4,13 +4,13 @@ import pytest
 
 from holdfast.chaos.checker.cut_events import MergedRead
 from holdfast.chaos.checker.history import Outcome, Publish
-from holdfast.chaos.sim.fault import Fault
-from holdfast.chaos.sim.losses import LOSSES
-from holdfast.chaos.sim.plan import GUEST_LEVELS, GUESTS, LATEST_GUESTS, Plan
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.environment.world import BEGIN
+from holdfast.chaos.sim.plans.fault import Fault
+from holdfast.chaos.sim.plans.losses import LOSSES
+from holdfast.chaos.sim.plans.plan import GUEST_LEVELS, GUESTS, LATEST_GUESTS, Plan
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import Run
 from holdfast.chaos.sim.sabotage import NONE
-from holdfast.chaos.sim.world import BEGIN
 from holdfast.cluster.levels import FIRST, LATEST
 
 

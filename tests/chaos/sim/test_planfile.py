@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from holdfast.chaos.sim.changes import CHANGES
-from holdfast.chaos.sim.fault import Fault
-from holdfast.chaos.sim.losses import LOSSES
-from holdfast.chaos.sim.plan import FIRST_EDITION, LATEST_EDITION, SETTINGS, Order, Plan
-from holdfast.chaos.sim.planfile import from_line, read_plans, to_line
-from holdfast.chaos.sim.planner import make_plan
-from holdfast.chaos.sim.shrink import shrink
+from holdfast.chaos.sim.plans.changes import CHANGES
+from holdfast.chaos.sim.plans.fault import Fault
+from holdfast.chaos.sim.plans.losses import LOSSES
+from holdfast.chaos.sim.plans.plan import FIRST_EDITION, LATEST_EDITION, SETTINGS, Order, Plan
+from holdfast.chaos.sim.plans.planfile import from_line, read_plans, to_line
+from holdfast.chaos.sim.plans.planner import make_plan
+from holdfast.chaos.sim.plans.shrink import shrink
 from holdfast.chaos.sim.timeline import Timeline
 from holdfast.cluster.levels import LATEST
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from holdfast.chaos.sim import sabotage
-from holdfast.chaos.sim.planting import replaced, together
+from holdfast.chaos.sim.bugs.planting import replaced, together
 
 SABOTAGE_FILE = Path(sabotage.__file__)
 

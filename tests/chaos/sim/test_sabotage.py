@@ -9,9 +9,9 @@ import pytest
 
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.__main__ import main
+from holdfast.chaos.sim.checks.oracle import Oracle
 from holdfast.chaos.sim.cluster import SimCluster, SimNode
 from holdfast.chaos.sim.found import found_by
-from holdfast.chaos.sim.oracle import Oracle
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.sabotage import SABOTAGES
 from holdfast.cluster import events

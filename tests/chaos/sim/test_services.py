@@ -10,12 +10,12 @@ import msgspec
 import pytest
 
 from holdfast.chaos.checker.history import Delivered, History, Outcome, Publish, Read
-from holdfast.chaos.sim.loop import Loops, Spinning
-from holdfast.chaos.sim.network import address_of
-from holdfast.chaos.sim.plan import Plan
+from holdfast.chaos.sim.clients.workloads import Workloads
+from holdfast.chaos.sim.environment.loop import Loops, Spinning
+from holdfast.chaos.sim.environment.network import address_of
+from holdfast.chaos.sim.environment.world import TICKS, World
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.services import ClientProcess
-from holdfast.chaos.sim.workloads import Workloads
-from holdfast.chaos.sim.world import TICKS, World
 from holdfast.client.model.types import Ack
 from holdfast.errors import DeadlineExceededError, UnavailableError
 from tests.support.sim_stage import OPTIONS, Stage

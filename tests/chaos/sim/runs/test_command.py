@@ -13,8 +13,8 @@ import pytest
 
 from holdfast.chaos.sim.__main__ import main
 from holdfast.chaos.sim.found import found_by
-from holdfast.chaos.sim.planfile import from_line, to_line
-from holdfast.chaos.sim.planner import make_plan
+from holdfast.chaos.sim.plans.planfile import from_line, to_line
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.sabotage import SABOTAGES
 from holdfast.chaos.sim.seeds import run_plan
 

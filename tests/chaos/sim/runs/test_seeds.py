@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import holdfast.chaos.sim
-from holdfast.chaos.sim.plan import Plan
-from holdfast.chaos.sim.planfile import read_plans, to_line
+from holdfast.chaos.sim.plans.plan import Plan
+from holdfast.chaos.sim.plans.planfile import read_plans, to_line
 from holdfast.chaos.sim.run import Outcome
 from holdfast.chaos.sim.seeds import run_plan, run_seed
 from tests.support.seeds import SEED

@@ -1,0 +1,1 @@
+"""Plants the bugs that the simulator must find."""

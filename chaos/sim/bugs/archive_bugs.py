@@ -1,0 +1,74 @@
+"""Plants bugs in the archive."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AbstractContextManager
+
+from holdfast.chaos.sim.bugs.planting import Planted, replaced
+from holdfast.cluster.archive import ownership
+from holdfast.cluster.state import archive_ops
+from holdfast.rpc.features.archive.bucket import MemoryBucket
+from holdfast.rpc.features.archive.cleaning import Cleaner
+from holdfast.rpc.features.archive.engine import Archive
+from holdfast.rpc.features.archive.jobs import ArchiveCleaning
+
+
+def _evicts_before_upload() -> AbstractContextManager[None]:
+    stock, uploads = Archive.write_checked, []
+
+    async def write_checked(self: Archive, name: str, data: bytes, *, if_absent: bool = False) -> None:
+        uploads.append(asyncio.gather(stock(self, name, data, if_absent=if_absent), return_exceptions=True))
+
+    return replaced(Archive, "write_checked", write_checked)
+
+
+def _sweeps_unknown() -> AbstractContextManager[None]:
+    stock = ArchiveCleaning.work
+
+    async def work(self: ArchiveCleaning) -> float:
+        archive = self.node[Archive]
+        if self.node.clock.monotonic() >= archive.cleaner.listing_at:
+            for name in await archive.cleaner.find_unknown():
+                await archive.bucket().delete(name)
+        return await stock(self)
+
+    return replaced(ArchiveCleaning, "work", work)
+
+
+async def _overwrite(self: MemoryBucket, name: str, data: bytes) -> bool:
+    await self.write(name, data)
+    return True
+
+
+PLANTED = (
+    Planted("sweeps_unknown", "the leader deletes the objects that its log does not know", _sweeps_unknown),
+    Planted(
+        "upload_overwrites",
+        "an upload replaces the object of a twin",
+        lambda: replaced(MemoryBucket, "create", _overwrite),
+    ),
+    Planted(
+        "twin_unnoticed",
+        "a cluster deletes objects in spite of a twin's traces",
+        lambda: replaced(ownership, "twin_traces", lambda configuration, location, names: []),
+    ),
+    Planted("evicts_before_upload", "records leave the disks while their upload runs", _evicts_before_upload),
+    Planted(
+        "upload_not_read_back",
+        "the store's answer to an upload is believed",
+        lambda: replaced(
+            Archive, "write_checked", lambda self, name, data, **_: self.bucket().write(name, data)
+        ),
+    ),
+    Planted(
+        "upload_races_erase",
+        "an upload is committed although its records were erased meanwhile",
+        lambda: replaced(archive_ops, "same_records", lambda rows, chunk: True),
+    ),
+    Planted(
+        "late_upload_stays",
+        "an upload that arrives after it was given up is never deleted",
+        lambda: replaced(Cleaner, "files_of", lambda self, row: [row.name] if row.size else []),
+    ),
+)

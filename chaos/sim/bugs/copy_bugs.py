@@ -1,0 +1,27 @@
+"""Planted bugs of brokers that run on copies of disks, or meet such brokers."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from holdfast.chaos.sim.bugs.planting import Planted, replaced
+from holdfast.cluster.raft.membership.moves import Moves
+from holdfast.cluster.raft.membership.newcomers import Newcomers
+
+PLANTED = (
+    Planted(
+        "copy_displaces",
+        "the process that has started more often gets a broker's place, as in release 0.6",
+        partial(replaced, Newcomers, "refusal", lambda *_: None),
+    ),
+    Planted(
+        "copy_races",
+        "after a broken link, the first process that connects gets a broker's place",
+        partial(replaced, Newcomers, "may_return", lambda *_: False),
+    ),
+    Planted(
+        "copy_dials_log",
+        "a copy dials the addresses in its log, whatever its settings say",
+        partial(replaced, Moves, "locate", lambda _, configuration: configuration),
+    ),
+)

@@ -1,0 +1,1 @@
+"""Simulates the programs and the operators that use a cluster."""

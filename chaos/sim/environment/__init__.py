@@ -1,0 +1,1 @@
+"""Simulates what brokers run on: time, event loops, networks, disks and an object store."""

@@ -1,0 +1,1 @@
+"""Carries out the faults and the changes of a plan."""
