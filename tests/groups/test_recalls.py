@@ -25,7 +25,9 @@ ACTIONS = {
 
 
 @pytest.mark.parametrize("action", ACTIONS)
-@pytest.mark.parametrize(("way", "ordering"), MEMBERS)
+@pytest.mark.parametrize(
+    ("way", "ordering"), [pytest.param(*MEMBERS[0], marks=pytest.mark.quick), *MEMBERS[1:]]
+)
 def test_prefetched_records_do_not_run_after_an_operators_action(way, ordering, action):
     act, wanted, lag = ACTIONS[action]
 
