@@ -89,6 +89,11 @@ FOUND = {
     "a hanging call hides a backlog": "9695653350006 dead_letter max_lease=30 rate_limit=15/m "
     "on_replay=function replay.rate=0.125 hangs rejected start_replay resume_replay put_group "
     "seek_group=back discard_dead_letters",
+    "a hanging retry takes each free slot": "10000010 start=latest ordering=key batch=4 max_wait=2 "
+    "payload retry=endless dead_letter classify max_lease=30 max_retrying=2 where fair_by=tenant "
+    "tenant_concurrency=1 on_replay=function replay.rate=0.125 hangs rejected parked undecodable "
+    "filter_error ignores_cancel=hangs start_replay resume_replay seek_group=back retry_record "
+    "restore_parked=retry discard_dead_letters pause_group",
     "hanging retries waste a tenant's rate": "5571777880040 ordering=none batch=4 retry=endless dead_letter "
     "max_lease=30 where fair_by=key tenant_rate=10/m on_replay=run hangs parked filter_error start_replay "
     "seek_group=back",

@@ -96,7 +96,7 @@ class Selection:
         """Lease retries up to their share of the member, then first attempts, then further retries."""
         draft, holder, share = self._draft, self._holder, self._holder.share
         failing = [flow for flow in flows if len(flow.retrying)]
-        gives_way = holder.is_stalled and self._may_waste_rate()
+        gives_way = holder.is_stalled and self._may_starve_others()
         if failing and not gives_way:
             self._lease_retries(
                 failing, min(share.owed(holder.in_flight, holder.credits), retries_first), flows
@@ -123,14 +123,16 @@ class Selection:
             )
         return draft.finish()
 
-    def _may_waste_rate(self) -> bool:
-        """Tell whether a stalled worker's retry could take a free slot from a record under a tenant's rate.
+    def _may_starve_others(self) -> bool:
+        """Tell whether a stalled worker's retry could take a free slot from the records that it gave back.
 
-        Such a worker gives back its prefetched records, which have used up their tenant's rate. If a retry
-        took each slot that becomes free, and hung again, those records would never begin.
+        If a retry took each slot that becomes free, and hung again, those records would never begin. Ordered
+        partitions take turns in their worker, so they need no help.
         """
-        holder, has_rate = self._holder, self._group.definition.tenant_rate > 0
-        return has_rate and holder.share.may_have_slot(holder.in_flight, holder.credits)
+        holder = self._holder
+        return not self._group.owned_partitions and holder.share.may_have_slot(
+            holder.in_flight, holder.credits
+        )
 
     def _lease_trial(self, flows: Sequence[Flow]) -> None:
         """Lease the retry with the fewest failures as a breaker's trial: older ones may be bad records."""
