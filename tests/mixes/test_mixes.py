@@ -94,6 +94,11 @@ FOUND = {
     "tenant_concurrency=1 on_replay=function replay.rate=0.125 hangs rejected parked undecodable "
     "filter_error ignores_cancel=hangs start_replay resume_replay seek_group=back retry_record "
     "restore_parked=retry discard_dead_letters pause_group",
+    "a hanging retry overtakes after a pause": "10000015 start=cut ordering=key concurrency=1 "
+    "dead_letter create_dead_letter=False timeout max_retrying=2 fair_by=key tenant_concurrency=2 "
+    "on_replay=run workers=2 replay.start=cut replay.topics replay.rate=0.125 flaky hangs parked "
+    "ignores_cancel=hangs leader_dies=after start_replay resume_replay cancel_replay seek_group=back "
+    "dead_letter_record erase recall=discard",
     "hanging retries waste a tenant's rate": "5571777880040 ordering=none batch=4 retry=endless dead_letter "
     "max_lease=30 where fair_by=key tenant_rate=10/m on_replay=run hangs parked filter_error start_replay "
     "seek_group=back",

@@ -97,7 +97,10 @@ class Selection:
         draft, holder, share = self._draft, self._holder, self._holder.share
         failing = [flow for flow in flows if len(flow.retrying)]
         gives_way = holder.is_stalled and self._may_starve_others()
-        if failing and not gives_way:
+        # A handler also gives its records back when it pauses for a hanging call. It begins a delivery in the
+        # order of the partitions, so a retry in the same delivery could overtake those records each time.
+        resumes = share.has_paused and share.is_handler
+        if failing and not (gives_way or resumes):
             self._lease_retries(
                 failing, min(share.owed(holder.in_flight, holder.credits), retries_first), flows
             )
@@ -112,10 +115,11 @@ class Selection:
             others, before = [flow for flow in failing if flow not in packed], holder.in_flight
             if share.has_paused and holder.credits == 1:
                 self._lease_trial(others)
-            if not gives_way:
+            if gives_way:
+                if draft.is_empty and not self._group.has_waiting_tenants:
+                    self._lease_retries(others, share.slots_without_retry, ())
+            elif draft.is_empty or not resumes:
                 self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
-            elif draft.is_empty and not self._group.has_waiting_tenants:
-                self._lease_retries(others, share.slots_without_retry, ())
             if holder.in_flight > before:
                 share.debt = 0.0  # Clear the debt, because these retries delay no first attempt.
             share.has_left_some |= any(
