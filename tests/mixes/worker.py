@@ -215,6 +215,8 @@ class Worker:
     async def _prune(self, offsets):
         history = self._history
         handled = {it.item for it in history.successes(is_replayed=False)}
+        # An abandoned batch can make dead letters of its healthy records, which the check of blame judges.
+        handled |= {history.items[id_of(it.value)] for it in self._bus.records(DEAD) if it.value}
         for item in history.items if not history.mix.has("semantics=at_most_once", "max_lease") else ():
             if item.kind == "healthy" and item.is_wanted and not item.is_given_up and item not in handled:
                 is_kept = item.offset >= offsets.get((item.topic, item.partition), 0)
