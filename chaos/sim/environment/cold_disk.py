@@ -24,6 +24,7 @@ _T = TypeVar("_T")
 #: One read takes this many seconds, and a load makes this many reads side by side, as on a cloud volume.
 _READ_S, _READS_AT_ONCE = 0.001, 16
 _IOPS = 3_000
+_SCANNED_S = 0.1 / _IOPS
 LONGEST_WAIT_S = 0.05
 #: Rows share a page if their keys differ only in this many of their last bits.
 _PAGE_BITS = {Table.JOURNAL: 0, Table.INDEX: 4, Table.REFS: 1, Table.MARKS: 119, Table.MARK_AGES: 160}
@@ -160,7 +161,7 @@ class ColdView(_View):
     ) -> Iterator[bytes]:
         for key in super().scan_keys(table, start, stop, reverse=reverse):
             # Neighbouring small rows share real pages, which a scan reads ahead.
-            self.disk.use(table, key, _READ_S if table is Table.JOURNAL else 0.1 / _IOPS)
+            self.disk.use(table, key, _READ_S if table is Table.JOURNAL else _SCANNED_S)
             yield key
 
     def is_cached(self, table: Table, key: bytes, start: int = 0, length: int = WHOLE) -> bool:
@@ -184,6 +185,18 @@ class ColdView(_View):
 class ColdWriter(_MemoryWriter, ColdView):
     """Writes to a store. Only a row at the end of its table needs no read."""
 
+    #: This is the next log index in a run of references that are only read.
+    _swept = 0
+
+    def get(self, table: Table, key: bytes) -> bytes | None:
+        # The pages of references are tiny here, to stand for a partition's scattered entries. But the sweep
+        # of the log asks for each entry in turn, and a real page holds about a hundred of those rows.
+        if table is Table.REFS:
+            if (index := int.from_bytes(key)) == self._swept:
+                self.disk.use(table, key, _SCANNED_S)
+            self._swept = index + 1
+        return super().get(table, key)
+
     def put(self, table: Table, key: bytes, value: bytes) -> None:
         # A new index row follows the last one of its partition.
         self.disk.use(table, key, 0.0 if table is Table.INDEX else _READ_S)
@@ -195,4 +208,6 @@ class ColdWriter(_MemoryWriter, ColdView):
 
     def delete(self, table: Table, key: bytes) -> bool:
         self.disk.use(table, key)
+        if table is Table.REFS:
+            self._swept = 0
         return super().delete(table, key)
