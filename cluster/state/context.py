@@ -20,7 +20,7 @@ class EntryContext:
         level: the feature level by whose rules it is applied.
         time_us: the entry's stamped time, which is the only clock that rules may use.
         touched: (topic id, partition) of each log whose end moved, or that was rewritten.
-        topics_changed: a topic may have been created, changed or deleted.
+        topics_changed: a topic may have been created, changed or deleted, or its records erased.
         groups_changed: groups whose definition or positions were changed from outside their coordinator,
             which must then reload their rows.
         access_changed: grants or tokens were given or taken.

@@ -48,7 +48,7 @@ class Applied:
     Attributes:
         results: one per operation, in order.
         touched: (topic id, partition) of each log whose end moved, or that was rewritten.
-        topics_changed: a topic may have been created, changed or deleted.
+        topics_changed: a topic may have been created, changed or deleted, or its records erased.
         groups_changed: groups whose definition or positions were changed from outside their coordinator.
         access_changed: grants, tokens or quotas were given or taken.
     """
