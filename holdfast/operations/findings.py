@@ -223,7 +223,7 @@ def of_stall(found: GroupDiagnosis) -> Finding:
     title = f"In group {found.group}, {found.stall_in_words()}"
     advice = "Restart a worker whose call hangs, because max_lease stops no call. Give such calls a timeout."
     look = command("group describe", found.group)
-    return Finding("outage", "warn", title, advice, ("groups", found.group), look)
+    return Finding("hanging", "warn", title, advice, ("groups", found.group), look)
 
 
 def of_suspects(found: GroupDiagnosis) -> Finding:

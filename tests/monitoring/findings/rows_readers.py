@@ -151,6 +151,21 @@ async def a_handler_that_always_fails(scene):
     scene.skip(360)
 
 
+@row("hanging")
+async def a_call_that_outlasts_max_lease(scene):
+    async def is_stalled():
+        return (await bus.diagnose_group("billing")).stalled_members
+
+    bus = await group(scene, 1, ordering="key", max_lease=1, retry=Retry(initial=20, maximum=20))
+    async with bus.join("billing") as member:
+        await anext(aiter(member))
+        await eventually(is_stalled)
+        assert "has exceeded max_lease" in (yield).title
+    scene.skip(60)
+    await handle(bus)
+    scene.skip(360)
+
+
 @row("suspects")
 async def two_members_that_die(scene):
     bus = await group(scene, 8, ordering="key")
