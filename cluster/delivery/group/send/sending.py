@@ -155,12 +155,7 @@ class Sending:
         return {
             flow
             for flow, offset in session.overrun
-            if flow.may_retry(offset, session.holder, stamp_us)
-            # Two members that each leave a record of this flow to the other would both skip the flow.
-            and any(
-                not any(its is flow and at in flow.retrying for its, at in other.overrun)
-                for other in self._readers_of(flow)
-            )
+            if flow.may_retry(offset, session.holder, stamp_us) and any(self._readers_of(flow))
         }
 
     def _would_wait_again(self, holder: Holder, flow: Flow) -> bool:
@@ -184,6 +179,9 @@ class Sending:
     def _readers_of(self, flow: Flow) -> Iterator[Session]:
         """Yield the members that take records of a flow, now or after their running calls."""
         for holder, session in self._by_holder.items():
+            # Two members that each leave a record of this flow to the other would both skip the flow.
+            if any(its is flow and at in flow.retrying for its, at in session.overrun):
+                continue
             if (
                 session.accepts_records
                 and (holder.takes or holder.in_flight)
