@@ -163,6 +163,7 @@ class Operator:
         """Stop all workers, delete the group, and create it again at an earlier position."""
         definition, stopped = (await self._client.group(GROUP)).definition, []
         waits_until = self._bus.clock.time() + RESTART
+        self._history.events.append((self._bus.clock.time(), "stop_workers"))
         while self._bus.members or self._bus.clock.time() <= waits_until:
             for worker in self._workers[:]:
                 worker.stop()

@@ -379,6 +379,6 @@ def _quiet_hooks(history, ending):
     """Check that a pause or a recall runs no partition hook, up to the first event that moves partitions."""
     if not history.stops or _takes_records_back(history):
         return
-    until = min([math.inf, *history.rewinds, *history.times_of(*_KILLS, "deploy")])
+    until = min([math.inf, *history.rewinds, *history.times_of(*_KILLS, "deploy", "stop_workers")])
     hooks = [at for at in history.times_of("hook") if history.stops[0].at <= at < until]
     history.require(not hooks, f"hooks: they ran at {hooks[:3]}, although no partition moved")
