@@ -19,7 +19,6 @@ from pathlib import Path
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 from holdfast.chaos.soak import plot
 from holdfast.chaos.soak.applications import MEANT_TO_FAIL
-from holdfast.chaos.soak.load import RECORD_BYTES
 from holdfast.chaos.soak.run import Soak, progress, say
 from holdfast.chaos.soak.watch import SAWTOOTH_RUN_S, Watch
 
@@ -43,14 +42,15 @@ def verdict(soak: Soak) -> tuple[str, list[str], bool]:
             f"NOT JUDGED: {', '.join(unjudged)}. They rise and fall with the backups, so a run must sample "
             f"them for more than {SAWTOOTH_RUN_S / 60:g} minutes to show that they do not grow."
         )
+    notes += watch.describe_periods()
     by_log = [r.catch_up_s * 1e3 for r in watch.returns if r.by == "log"]
     by_snapshot = [r.catch_up_s * 1e3 for r in watch.returns if r.by == "snapshot"]
     first, last = (_largest(watch, moment) for moment in (0, -1))
     flat = all(trend.flat for trend in trends.values())
     notes.append(
         f"redelivered after reconnects: {ledger.redelivered}; unknown outcomes: {load.unknown}; "
-        f"longest time without an ack: "
-        f"{load.longest_gap * 1e3:.0f} ms; processor per second: {_processor(watch):.2f} s for the brokers, "
+        f"slowest publish: {load.slowest_publish * 1e3:.0f} ms; "
+        f"processor per second: {_processor(watch):.2f} s for the brokers, "
         f"{soak.own_cpu:.2f} s for the load"
     )
     notes.append(f"rounds passed: {progress(soak.activities)}")
@@ -107,13 +107,12 @@ def main() -> int:
     """Run the soak; the exit status."""
     parser = argparse.ArgumentParser(prog="make soak", description=__doc__)
     parser.add_argument("--minutes", type=float, default=30.0)
-    parser.add_argument("--mb-per-s", type=float, default=0.2, help="of records of 1 KiB")
+    parser.add_argument("--mb-per-s", type=float, default=0.5, help="of records of mixed sizes")
     parser.add_argument(
         "--data", type=Path, help="where brokers keep their data (default: a temporary folder)"
     )
     parser.add_argument("--reports", type=Path, default=REPORTS, help="where the plots go")
     arguments = parser.parse_args()
-    records_per_s = max(1, round(arguments.mb_per_s * 1e6 / RECORD_BYTES))
     # The handlers fail on purpose, and the client would log each failure and each dead letter.
     errors = logging.StreamHandler()
     errors.addFilter(lambda record: MEANT_TO_FAIL not in record.getMessage())
@@ -121,7 +120,9 @@ def main() -> int:
     logging.getLogger("holdfast").setLevel(logging.ERROR)
     try:
         with unwinding(), tempfile.TemporaryDirectory(prefix="holdfast-soak-") as scratch:
-            soak = Soak((arguments.data or Path(scratch)).resolve(), arguments.minutes, records_per_s)
+            soak = Soak(
+                (arguments.data or Path(scratch)).resolve(), arguments.minutes, arguments.mb_per_s * 1e6
+            )
             asyncio.run(soak.run())
     except KeyboardInterrupt:
         say("interrupted")

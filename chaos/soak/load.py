@@ -6,8 +6,9 @@ Modest on purpose: what is looked for grows with time, not with speed.
 from __future__ import annotations
 
 import asyncio
+import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import holdfast
 from holdfast.chaos.soak.activity import PATIENCE_S, connect
@@ -17,27 +18,41 @@ from holdfast.common.tasks import cancel
 TOPIC = "soak"
 GROUP = "soakers"
 PARTITIONS = 4
-RECORD_BYTES = 1024
-#: Each partition keeps this much, or this long: trimming is always at work.
-RETENTION_BYTES = 8 << 20
-RETENTION_MS = 60_000
+#: Each partition keeps this much, or this long. At the default rate, both limits remove records.
+RETENTION_BYTES = 30_000_000
+RETENTION_MS = 240_000
 _TICK_S = 0.5
 _NUMBER_BYTES = 8
-_PADDING = bytes(i * 167 & 255 for i in range(RECORD_BYTES - _NUMBER_BYTES))
+#: Each range of sizes has this share of the records. Records of one size would fit each other's freed pages
+#: and freed memory, and so hide fragmentation.
+_SHARES = {(50, 400): 0.7, (1_000, 8_000): 0.27, (16_000, 64_000): 0.028, (100_000, 900_000): 0.002}
+_PADDING = random.Random(0).randbytes(max(largest for _, largest in _SHARES))
+
+
+def mixed_sizes(bytes_per_tick: float, rng: random.Random) -> Iterator[list[int]]:
+    """Yield the sizes of each tick's records. After a large record, the next ticks have fewer bytes."""
+    owed = 0.0
+    while True:
+        owed += bytes_per_tick
+        sizes = []
+        while owed > 0:
+            (limits,) = rng.choices(list(_SHARES), list(_SHARES.values()))
+            sizes.append(rng.randint(*limits))
+            owed -= sizes[-1]
+        yield sizes
 
 
 class Load:
-    """Publishes ``records_per_s`` and consumes them; the ledger compares."""
+    """Publishes ``bytes_per_s`` and consumes them; the ledger compares."""
 
-    def __init__(self, endpoints: list[str], records_per_s: int) -> None:
+    def __init__(self, endpoints: list[str], bytes_per_s: float) -> None:
         self.ledger = Ledger()
         self.published = 0
         self.unknown = 0
-        #: The longest time without any acknowledgement since ``begin``, and the largest of them all, seconds.
-        self.longest_gap = 0.0
-        self._last_ack = 0.0
+        #: The longest time from a publish to its acknowledgement, in seconds.
+        self.slowest_publish = 0.0
         self._endpoints = endpoints
-        self._per_tick = max(1, round(records_per_s * _TICK_S))
+        self._sizes = mixed_sizes(bytes_per_s * _TICK_S, random.Random(0))
         self._waiting: set[asyncio.Future[holdfast.Ack]] = set()
         self._next = 0
 
@@ -54,14 +69,16 @@ class Load:
             finally:
                 await cancel(members)
 
-    def offer(self, bus: holdfast.Client) -> None:
+    def offer(self, bus: holdfast.Client, size: int) -> None:
         """Hand one numbered record over."""
         number, self._next = self._next, self._next + 1
-        future = bus.publish(TOPIC, number.to_bytes(_NUMBER_BYTES, "big") + _PADDING)
+        future = bus.publish(TOPIC, number.to_bytes(_NUMBER_BYTES, "big") + _PADDING[_NUMBER_BYTES:size])
         self._waiting.add(future)
         future.add_done_callback(self._ended(number))
 
     def _ended(self, number: int) -> Callable[[asyncio.Future[holdfast.Ack]], None]:
+        began = time.monotonic()
+
         def ended(future: asyncio.Future[holdfast.Ack]) -> None:
             self._waiting.discard(future)
             if future.cancelled() or future.exception() is not None:
@@ -69,10 +86,7 @@ class Load:
                 self.ledger.note_unknown(number)
                 return
             ack = future.result()
-            now = time.monotonic()
-            if self._last_ack:
-                self.longest_gap = max(self.longest_gap, now - self._last_ack)
-            self._last_ack = now
+            self.slowest_publish = max(self.slowest_publish, time.monotonic() - began)
             self.published += 1
             self.ledger.note_ack(number, ack.partition, ack.offset)
 
@@ -86,8 +100,8 @@ class Load:
             for task in members:
                 if task.done():
                     task.result()  # a consumer that failed ends the run, with its reason
-            for _ in range(self._per_tick):
-                self.offer(bus)
+            for size in next(self._sizes):
+                self.offer(bus, size)
             await bus.drain()
             # Late ticks are not made up for in a burst: the rate stays modest after a pause.
             due = max(due + _TICK_S, time.monotonic())

@@ -17,7 +17,7 @@ import lmdb
 from holdfast.chaos import proc
 from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.processes import LocalCluster
-from holdfast.chaos.soak import caches
+from holdfast.chaos.soak.commits import Commits
 from holdfast.errors import InternalError
 from holdfast.storage.definitions import Kind
 from holdfast.storage.port import Table
@@ -45,6 +45,7 @@ class NodeSample:
     cpu_s: float
     rows: dict[str, int] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
+    commits: Commits = field(default_factory=Commits)
 
 
 def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
@@ -56,7 +57,8 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
         status = cluster.status(node_id, timeout=_TIMEOUT_S)
         rss, cpu = broker.rss_anon_bytes(), proc.cpu_seconds(broker.pid)
         disk, free_pages, definitions_bytes, rows = _tables(broker)
-        counts = held_by(broker.pid) | {"metric series": _series(broker)}
+        series = _series(broker)
+        counts = held_by(broker.pid) | {"metric series": len(series)}
     except (grpc.RpcError, OSError, HTTPException, lmdb.Error, InternalError):
         return None  # going down, coming up, or swapping in a snapshot: the next sample will do
     return NodeSample(
@@ -71,6 +73,7 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
         cpu,
         rows,
         counts,
+        Commits.from_metrics(series),
     )
 
 
@@ -83,7 +86,6 @@ def own_rss_anon() -> int:
     """This process's own memory: the load generator's, mostly the client library's."""
     # A closed client leaves reference cycles, and Python seldom collects old ones by itself.
     gc.collect()
-    caches.empty()
     return proc.anonymous_bytes(os.getpid())
 
 
@@ -100,10 +102,13 @@ def files(folder: Path) -> int:
     return sum(len(names) for _, _, names in os.walk(folder))
 
 
-def _series(broker: BrokerProcess) -> int:
+def _series(broker: BrokerProcess) -> dict[str, float]:
     with closing(HTTPConnection(broker.env["HOLDFAST_TELEMETRY_PROMETHEUS"], timeout=_TIMEOUT_S)) as page:
         page.request("GET", "/metrics")
-        return sum(line.startswith(b"holdfast_") for line in page.getresponse())
+        lines = (
+            line.decode().rpartition(" ") for line in page.getresponse() if line.startswith(b"holdfast_")
+        )
+        return {name: float(value) for name, _, value in lines}
 
 
 def _tables(broker: BrokerProcess) -> tuple[int, int, int, dict[str, int]]:

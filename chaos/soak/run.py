@@ -12,7 +12,7 @@ from holdfast.chaos import proc
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.s3.servers import FileServer
-from holdfast.chaos.soak import applications, caches, copies, probe
+from holdfast.chaos.soak import applications, copies, probe
 from holdfast.chaos.soak.activity import PATIENCE_S, Activity, connect
 from holdfast.chaos.soak.load import Load
 from holdfast.chaos.soak.returns import away_and_back
@@ -46,12 +46,12 @@ SETTINGS = {
 class Soak:
     """One run. Times are seconds since its start."""
 
-    def __init__(self, directory: Path, minutes: float, records_per_s: int) -> None:
-        self.cluster = LocalCluster(directory, settings=SETTINGS, module=caches.__name__)
+    def __init__(self, directory: Path, minutes: float, bytes_per_s: float) -> None:
+        self.cluster = LocalCluster(directory, settings=SETTINGS)
         self._directory = directory
         self.seconds = minutes * 60
         self.watch = Watch()
-        self.load = Load(self.cluster.endpoints, records_per_s)
+        self.load = Load(self.cluster.endpoints, bytes_per_s)
         self.activities: list[Activity] = []
         self.problems: list[str] = []
         #: Processor seconds of the load generator, per second.

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from itertools import pairwise
 from pathlib import Path
+from statistics import mean
 
 import msgspec
 
@@ -34,10 +36,23 @@ SAWTOOTH_RUN_S = _BACKUP_CYCLE_S / WARM_UP
 #: How far each count of a broker may rise. The series of deleted names stay for two minutes, so their number
 #: follows the speed of the machine.
 _COUNT_ALLOWANCES = {"threads": 8, "descriptors": 8, "metric series": 2000}
+#: The report describes a run in this many equal periods.
+_PERIODS = 6
 
 
 def _judge_rows(points: list[Point], *, min_duration_s: float = 0.0) -> Trend:
     return judge(points, share=0.1, allowance=500, min_duration_s=min_duration_s)
+
+
+def _describe(samples: Sequence[NodeSample]) -> str:
+    commits = samples[-1].commits.since(samples[0].commits)
+    return (
+        f"memory {mean(it.rss_anon for it in samples) / MB:.0f} MB, "
+        f"data {mean(it.used for it in samples) / MB:.0f} MB, file {samples[-1].disk / MB:.0f} MB, "
+        f"free pages {mean(it.free_pages for it in samples):.0f}, "
+        f"commits {commits.mean_ms:.1f} ms (99 % within {commits.p99_bound_ms:g} ms), "
+        f"large writes {commits.large_write_cpu_ms:.2f} processor ms"
+    )
 
 
 @dataclass
@@ -89,6 +104,24 @@ class Watch:
 
     def count(self, node: str, name: str) -> list[Point]:
         return [(t, float(s.counts[name])) for t, s in self.nodes[node]]
+
+    def commit_ms(self, node: str) -> list[Point]:
+        """Return the mean time of the commits between each two samples of a broker that was never killed."""
+        return [
+            (t, s.commits.since(last.commits).mean_ms) for (_, last), (t, s) in pairwise(self.nodes[node])
+        ]
+
+    def describe_periods(self) -> list[str]:
+        """Describe the memory, the data file and the commits of each steady broker, period by period."""
+        lines = []
+        for node in self.steady:
+            times, samples = zip(*self.nodes[node], strict=True)
+            ends = {(len(samples) - 1) * period // _PERIODS for period in range(_PERIODS + 1)}
+            lines += [
+                f"{node} until minute {times[last] / 60:.0f}: {_describe(samples[first : last + 1])}"
+                for first, last in pairwise(sorted(ends))
+            ]
+        return lines
 
     def trends(self) -> dict[str, Trend]:
         """What is judged, by name. Memory, data and disk in MB; rows may grow by a tenth, or by 500."""
@@ -159,6 +192,7 @@ class Watch:
                     for node, samples in self.nodes.items()
                 },
             ),
+            panel("Mean time of a commit", "ms", {node: self.commit_ms(node) for node in self.steady}),
             panel("Rows of the leader: log and indexes", "", {**leader_rows, "log length": base}),
             panel("Rows of the leader: what groups, producers and topics hold", "", dict(small_rows)),
             panel("Records acknowledged per second", "", {"acknowledged": rate}),

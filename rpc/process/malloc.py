@@ -53,11 +53,10 @@ class _Mallinfo2(ctypes.Structure):
     )
 
 
-def give_back(excess_bytes: int = EXCESS_BYTES, keep_bytes: int = KEEP_BYTES) -> bool:
-    """Give free memory back to the kernel when there is more than ``excess_bytes`` of it; True when it was.
+def give_back() -> bool:
+    """Give free memory back to the kernel if it exceeds ``EXCESS_BYTES``, and tell whether any was given.
 
-    ``keep_bytes`` stay at the top of the heap. The call takes some milliseconds when much is free, and any
-    thread may make it.
+    The call takes some milliseconds when much is free, and any thread may make it.
     """
     library = ctypes.CDLL(None)
     info = getattr(library, "mallinfo2", None)  # This function exists from glibc 2.33 on.
@@ -66,9 +65,9 @@ def give_back(excess_bytes: int = EXCESS_BYTES, keep_bytes: int = KEEP_BYTES) ->
         return False
     info.restype = _Mallinfo2
     trim.argtypes = (ctypes.c_size_t,)
-    if info().fordblks <= excess_bytes:
+    if info().fordblks <= EXCESS_BYTES:
         return False
-    return bool(trim(keep_bytes))
+    return bool(trim(KEEP_BYTES))
 
 
 def keep_freed_memory() -> bool:

@@ -18,7 +18,7 @@ from .kit import watch
 def soak(seen: Watch, published: int = 1000) -> Soak:
     for wiped, by in ((False, "log"), (True, "snapshot")):
         seen.returns.append(Return("n3", 100.0, 10.0, wiped, by, 50, 0.5, led=not wiped))
-    load = SimpleNamespace(ledger=Ledger(), published=published, unknown=0, longest_gap=0.1)
+    load = SimpleNamespace(ledger=Ledger(), published=published, unknown=0, slowest_publish=0.1)
     routes = SimpleNamespace(name="routes", rounds=5, passed=5)
     return cast(
         Soak,
