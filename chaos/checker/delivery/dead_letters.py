@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
+from itertools import pairwise
 
 from holdfast.chaos.checker.delivery.at_rest import Settled
 from holdfast.chaos.checker.delivery.timeline import Flow, Group, Timeline
@@ -65,7 +67,8 @@ def _alive(flow: Flow, story: Timeline, findings: Findings) -> None:
             since,
         )
     # If the limit is lowered during an attempt that then costs nothing, the record dies of its earlier ones.
-    was_lowered = flow.group.least_attempts <= letter.attempts < flow.group.attempts
+    limits = (each.max_attempts or math.inf for each in flow.group.definitions)
+    was_lowered = any(new <= letter.attempts < old for old, new in pairwise(limits))
     for handed in story.handed:
         if handed.attempt > letter.attempts + was_lowered:
             findings.add(

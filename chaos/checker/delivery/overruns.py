@@ -59,6 +59,8 @@ class Overruns:
         """
         if self._longest == math.inf:
             return 0
+        if until - since < _NEARLY * self._longest and not self.may_charge(flow, story, since, until):
+            return 0
         seconds = 0.0
         for began, ended in sorted(self._spans(flow, story)):
             seconds += max(0.0, min(ended, until) - max(began, since))
