@@ -180,6 +180,7 @@ class LiveGroup:
     def hear(self, session: Session, now: float) -> None:
         """Renew a member's leases; every message counts as a heartbeat."""
         session.renewed = now
+        self.sending.yielding.wake()
         self.sending.spreading.note_free_slots(session)
         self.sending.limits.note_free_slots(session)
         if session.silent:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.fetching.fetched import Fetched
@@ -13,6 +13,7 @@ from holdfast.cluster.delivery.group.send.skipping import Skipping
 from holdfast.cluster.delivery.group.send.spreading import Spreading
 from holdfast.cluster.delivery.group.send.turns import Turns
 from holdfast.cluster.delivery.group.send.workload import Workload, workload_of
+from holdfast.cluster.delivery.group.send.yielding import Yielding
 from holdfast.cluster.delivery.group.shared.notifications import Notifications
 from holdfast.cluster.delivery.group.shared.progress import FlowProgress
 from holdfast.cluster.delivery.group.shared.state import GroupState
@@ -40,6 +41,7 @@ class Sending:
         skipping: settles the records that are not to be sent.
         spreading: limits a handler's prefetch while another handler has a free place.
         turns: which streams are woken for records that any member may have.
+        yielding: keeps records from a member in which they have been stuck.
     """
 
     def __init__(
@@ -55,6 +57,7 @@ class Sending:
         self.limits = GroupLimits(state, notifications, self.may_have)
         self.skipping = Skipping(state, settling)
         self._by_holder: dict[Holder, Session] = {}
+        self.yielding = Yielding(state, notifications, self._by_holder.values())
         #: These streams are woken for every new record, instead of taking turns.
         self._always: dict[Session, None] = {}
         self._flow_events: list[FlowEvent] = []
@@ -76,6 +79,7 @@ class Sending:
         self.search.review(session.holder)
         self._by_holder.pop(session.holder, None)
         self._always.pop(session, None)
+        self.yielding.wake()
         self.spreading.remove(session)
         self.limits.remove(session)
         self.turns.stop_waiting(session)
@@ -140,54 +144,10 @@ class Sending:
             and (not owned or partition.owner == session.member)
             and not partition.flow.unstored.blocks(WHOLE, holder)
         ]
-        if session.overrun and (left := self._left_to_others(session)):
-            flows = [flow for flow in flows if flow not in left]
-        if holder.offered:
-            flows = [flow for flow in flows if not self._would_wait_again(holder, flow)]
+        flows = self.yielding.keep(session, flows)
         if session.hello.reads_less_than(state.definition):
             return [flow for flow in flows if session.hello.reads(flow.topic)]
         return flows
-
-    def _left_to_others(self, session: Session) -> set[Flow]:
-        """Return the flows with a due retry that would wait behind its own hanging call in this member."""
-        session.overrun = {(flow, offset) for flow, offset in session.overrun if offset in flow.retrying}
-        stamp_us = self._state.context.stamp_us()
-        return {
-            flow
-            for flow, offset in session.overrun
-            if flow.may_retry(offset, session.holder, stamp_us) and any(self._readers_of(flow))
-        }
-
-    def _would_wait_again(self, holder: Holder, flow: Flow) -> bool:
-        """Tell whether a stalled member has returned records of a flow that a working member can take.
-
-        A member whose call hangs always has credits, so it would otherwise get the same records for ever.
-        Once those are taken, it gets new ones, because only a finished call shows that it works again.
-        """
-        return any(
-            offset not in flow.window and offset not in flow.retrying and flow.leases.at(offset) is None
-            for offset in holder.offered.get(flow.key, ())
-        ) and any(not other.holder.is_stalled for other in self._readers_of(flow))
-
-    def _note_offer(self, holder: Holder, fetched: Fetched) -> None:
-        """Remember a stalled member's records, except those that must wait for another of their key."""
-        for flow in fetched.flows:
-            leases = flow.leases.of(holder)
-            heads = {it.queue_id: it.first for it in reversed(leases) if it.queue_id}
-            holder.offered[flow.key] = [*heads.values(), *(it.end - 1 for it in leases if not it.queue_id)]
-
-    def _readers_of(self, flow: Flow) -> Iterator[Session]:
-        """Yield the members that take records of a flow, now or after their running calls."""
-        for holder, session in self._by_holder.items():
-            # Two members that each leave a record of this flow to the other would both skip the flow.
-            if any(its is flow and at in flow.retrying for its, at in session.overrun):
-                continue
-            if (
-                session.accepts_records
-                and (holder.takes or holder.in_flight)
-                and session.hello.reads(flow.topic)
-            ):
-                yield session
 
     def queue_event(self, event: FlowEvent) -> None:
         """Queue an event of the scheduler until the fetch is over: flows must not change during it."""
@@ -246,8 +206,8 @@ class Sending:
             holder.credits += withheld
             self._state.partitions.rest()
             self._take_flow_events(reader, now)
-        if holder.is_stalled and fetched is not None and not (self._state.owned or holder.settles_whole):
-            self._note_offer(holder, fetched)
+        if fetched is not None:
+            self.yielding.note_delivery(holder, fetched.flows, now)
         self.limits.sent(session, fetched)
         self._end_turn(session, fetched)
         if session.let_go and fetched is not None:
