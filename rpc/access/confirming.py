@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from holdfast.errors import HoldfastError
 from holdfast.rpc.node.bridge import EngineBridge
 
 #: The leader has this many seconds to answer.
@@ -19,7 +20,7 @@ class Confirmation:
     def __init__(self, bridge: EngineBridge) -> None:
         self._bridge = bridge
         #: New callers join this request, which has not been sent yet.
-        self._next: asyncio.Task[None] | None = None
+        self._next: asyncio.Task[HoldfastError | None] | None = None
 
     async def wait(self) -> None:
         """Return when this node knows what was acknowledged before the call.
@@ -29,9 +30,15 @@ class Confirmation:
         """
         if self._next is None:
             self._next = asyncio.create_task(self._ask())
-        await asyncio.shield(self._next)
+        if (error := await asyncio.shield(self._next)) is not None:
+            raise error.copy()
 
-    async def _ask(self) -> None:
+    async def _ask(self) -> HoldfastError | None:
         await asyncio.sleep(_GATHER_S)
         self._next = None
-        await self._bridge.barrier(_TIMEOUT_S)
+        try:
+            await self._bridge.barrier(_TIMEOUT_S)
+        except HoldfastError as error:
+            # If all callers have left, asyncio would log a raised error with its traceback.
+            return error
+        return None
