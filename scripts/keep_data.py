@@ -22,6 +22,8 @@ from holdfast.file_stores.targets import open_target
 
 RECORDS = 100
 SETTLED = 40
+#: From format 13 on, the log entry of this record is stored in three pieces.
+LARGE = "0123456" * 20_000
 SCHEMA = {"type": "object", "required": ["key", "value"]}
 _PATIENCE_S = 120
 
@@ -48,6 +50,8 @@ def main(commit: str, archive: Path) -> None:
                     text=True,
                 )
 
+            holdfast("topic", "create", "large", "--retention", "none")
+            holdfast("publish", "large", "-", stdin=LARGE)
             holdfast("topic", "create", "orders", "--partitions", "2", "--retention", "none")
             rows = "".join(f'{{"key": "k{n % 7}", "value": "order {n}"}}\n' for n in range(RECORDS))
             holdfast("publish", "orders", "--format", "ndjson", "--key", "key", "-", stdin=rows)

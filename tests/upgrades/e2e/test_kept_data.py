@@ -9,11 +9,14 @@ import pytest
 
 import holdfast
 from holdfast.file_stores.targets import Directory
+from holdfast.storage.identity import NEWEST_FORMAT
 from tests.support.brokers import single
 
 KEPT = sorted((Path(__file__).parents[2] / "golden" / "data").glob("*.tar.xz"))
 #: What the script had published; a group had settled 40 of these.
 ORDERS = [(b"k%d" % (n % 7), b'{"key": "k%d", "value": "order %d"}' % (n % 7, n)) for n in range(100)]
+#: From format 13 on, the script also published this record, which is stored in three pieces.
+LARGE = b"0123456" * 20_000
 
 
 @pytest.fixture(autouse=True)
@@ -34,6 +37,14 @@ async def check_schema_and_archive(bus):
         await bus.publish("old", {"key": "k0"})
 
 
+def format_of(archive):
+    return int(archive.name.removeprefix("format-").partition(".")[0])
+
+
+def test_the_newest_format_has_a_kept_directory():
+    assert NEWEST_FORMAT in map(format_of, KEPT), "save one with scripts/keep_data.py"
+
+
 @pytest.mark.parametrize("archive", KEPT, ids=lambda path: path.name.partition(".")[0])
 async def test_a_kept_directory_opens_whole(archive: Path, tmp_path: Path) -> None:
     with tarfile.open(archive) as tar:
@@ -47,8 +58,10 @@ async def test_a_kept_directory_opens_whole(archive: Path, tmp_path: Path) -> No
             assert (await bus.topic("orders")).partitions == 2
             kept = [(record.key, record.value) async for record in bus.replay("orders")]
             assert sorted(kept) == sorted(ORDERS)
-            if int(archive.name.removeprefix("format-").partition(".")[0]) >= 8:
+            if format_of(archive) >= 8:
                 await check_schema_and_archive(bus)
+            if format_of(archive) >= 13:
+                assert [record.value async for record in bus.replay("large")] == [LARGE]
             assert sum(lag.records for lag in await bus.lag("billing")) == unsettled
             async with bus.subscribe("orders", group="billing") as billing:
                 for _ in range(unsettled):
