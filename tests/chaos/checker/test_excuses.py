@@ -12,11 +12,12 @@ def test_only_a_lowered_limit_lets_a_record_die_of_an_earlier_attempt(old, new):
     first, changed = (group("none", max_attempts=limit, dead_letter="dead") for limit in (old, new))
     changed.at = 7.0
     events = [first, *log("a"), joined("a1"), handed(0, 2), told(0, 3, "nack"), letter(0, 0, attempts=1)]
-    assert ("dead-and-alive" in found([*events, handed(0, 6, attempt=2), changed])) == (old < new)
+    broken = [each.promise for each in found([*events, handed(0, 6, attempt=2), changed])]
+    assert ("dead-and-alive" in broken) == (old < new)
 
 
 @pytest.mark.parametrize("longest", [0, 60_000])
 def test_a_quick_failure_costs_one_attempt(longest):
     events = [group("none", max_lease_ms=longest), *log("a"), joined("a1"), handed(0, 2)]
     events += [Called("a", "a.1", "g", [("t", 0, 0)], [None], 2, 2.1), told(0, 2.1, "nack")]
-    assert "attempts-regress" in found([*events, handed(0, 4, attempt=3)])
+    assert [each.promise for each in found([*events, handed(0, 4, attempt=3)])] == ["attempts-regress"]
