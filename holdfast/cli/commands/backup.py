@@ -401,8 +401,8 @@ def _describe_restore(done: Restored, data_dir: Path, node_id: str, archive: str
         yield f"remove the bytes of erased records: {shell.command('vacuum', data_dir=data_dir)}"
     if done.tokens:
         yield (
-            f"{done.tokens:,} tokens work again, including any that were revoked after the backup; "
-            "--without-tokens revokes them all"
+            f"{counted(done.tokens, 'token')} will work again, including any that were revoked after "
+            "the backup; --without-tokens revokes them all"
         )
     yield from _describe_start(done, data_dir, node_id)
 
