@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import tempfile
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -16,6 +17,7 @@ from holdfast.chaos.sim.cluster import SimNode
 from holdfast.chaos.sim.scenarios.restores import Restores
 from holdfast.client.client import Client
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.errors import FailedPreconditionError
 from holdfast.rpc.runtime.loading import LOADED_S
 from holdfast.storage import cursors, journal, topics
 from holdfast.storage.port import Table
@@ -259,7 +261,13 @@ async def _shrink(change: Callable[[Client], Awaitable[object]], run: ColdData, 
 
 
 async def _archive(run: ColdData, bus: Client) -> None:
-    await bus.set_archive("/archive")
+    # The simulated object store fails now and then, so the operator may have to repeat the command.
+    async with asyncio.timeout(_WORK_S):
+        while True:
+            with suppress(FailedPreconditionError):
+                await bus.set_archive("/archive")
+                break
+            await asyncio.sleep(1)
     await _shrink(lambda bus: bus.change_topic(_TOPIC, archive_after="1s"), run, bus)
     run.expect(await _values(bus))
 
