@@ -55,7 +55,7 @@ for name in sys.argv[2:]:
             pass
 """
 
-_NAMES = (*(table.value for table in Table), pieces.TABLE.decode())
+TABLE_NAMES = (*(table.value for table in Table), pieces.TABLE.decode())
 
 Database = Any  # This is py-lmdb's handle of a named table, whose class is private.
 
@@ -91,7 +91,7 @@ class Environment:
                 str(path),
                 map_size=map_size,
                 subdir=True,
-                max_dbs=len(_NAMES),
+                max_dbs=len(TABLE_NAMES),
                 # The kernel would read up to megabytes around each page. Hints read what is needed instead.
                 readahead=self.page_cache is None,
                 max_readers=_MAX_READERS,
@@ -124,7 +124,7 @@ class Environment:
             return
         # A short file may still be intact, because LMDB never writes pages that one transaction both
         # allocates and frees. So read every page in a child process, and see whether the child crashes.
-        command = [sys.executable, "-c", _READ_ALL, str(self.path), *_NAMES]
+        command = [sys.executable, "-c", _READ_ALL, str(self.path), *TABLE_NAMES]
         status = subprocess.run(command, capture_output=True, check=False).returncode
         # Other signals come from outside, as when a service is stopped, and say nothing about the file.
         if -status in (signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT):
@@ -135,7 +135,7 @@ class Environment:
         """Refuse a table whose name is damaged, because LMDB would create an empty one in its place."""
         with self.env.begin() as txn:
             found = set(txn.cursor().iternext(values=False)) - {EPOCH}
-        known = {name.encode() for name in _NAMES}
+        known = {name.encode() for name in TABLE_NAMES}
         # An older release has only fewer tables, and a newer release only more. So a store with both unknown
         # and missing tables is damaged.
         if found - known and known - found:

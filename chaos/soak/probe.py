@@ -20,6 +20,7 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.soak.commits import Commits
 from holdfast.errors import InternalError
 from holdfast.storage.definitions import Kind
+from holdfast.storage.environment import TABLE_NAMES
 from holdfast.storage.port import Table
 
 MB = 1e6
@@ -56,7 +57,7 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
     try:
         status = cluster.status(node_id, timeout=_TIMEOUT_S)
         rss, cpu = broker.rss_anon_bytes(), proc.cpu_seconds(broker.pid)
-        disk, free_pages, definitions_bytes, rows = _tables(broker)
+        disk, free_pages, definitions_bytes, rows = read_tables(environment_of(broker))
         series = _series(broker)
         counts = held_by(broker.pid) | {"metric series": len(series)}
     except (grpc.RpcError, OSError, HTTPException, lmdb.Error, InternalError):
@@ -111,23 +112,22 @@ def _series(broker: BrokerProcess) -> dict[str, float]:
         return {name: float(value) for name, _, value in lines}
 
 
-def _tables(broker: BrokerProcess) -> tuple[int, int, int, dict[str, int]]:
+def read_tables(path: Path) -> tuple[int, int, int, dict[str, int]]:
     """Return the data file's allocated bytes and free pages, the bytes of its definitions, and its rows."""
-    path = environment_of(broker)
     disk = (path / "data.mdb").stat().st_blocks * 512
     rows: dict[str, int] = {}
     # A second process may read an environment that is in use; the lock file sees to it.
-    environment = lmdb.open(str(path), readonly=True, create=False, max_dbs=len(Table), max_readers=512)
+    environment = lmdb.open(str(path), readonly=True, create=False, max_dbs=len(TABLE_NAMES), max_readers=512)
     try:
-        handles = {table: environment.open_db(table.value.encode(), create=False) for table in Table}
+        handles = {name: environment.open_db(name.encode(), create=False) for name in TABLE_NAMES}
         with environment.begin() as txn:
             pages = 2 + _pages(txn.stat())
             for table, handle in handles.items():
                 stat = txn.stat(handle)
-                rows[table.value] = stat["entries"]
+                rows[table] = stat["entries"]
                 pages += _pages(stat)
-            definitions = txn.stat(handles[Table.DEFINITIONS])
-            rows[Table.DEFINITIONS.value] -= _count_changes(txn.cursor(handles[Table.DEFINITIONS]))
+            definitions = txn.stat(handles[Table.DEFINITIONS.value])
+            rows[Table.DEFINITIONS.value] -= _count_changes(txn.cursor(handles[Table.DEFINITIONS.value]))
             extent = environment.info()["last_pgno"] + 1
     finally:
         environment.close()

@@ -25,7 +25,7 @@ from holdfast.storage.port import Table
 DISK_ALLOWANCE_MB = 32.0
 #: Rows that would pile up if something were never forgotten.
 _TABLES = tuple(table.value for table in Table if table is not Table.META)
-_OF_THE_LOG = ("journal", "index", "refs")
+_OF_THE_LOG = ("journal", "index", "refs", "pieces")
 #: These tables remember the latest 1,000 deleted topics and 1,024 moves of groups. Only further rows count.
 _REMEMBERED_ROWS = {"topics": 1000, "cursors": 1024}
 #: Brokers keep their log from one backup to the next, so the log's tables, their data and their memory are
@@ -139,11 +139,14 @@ class Watch:
         return found
 
     def _sawtooth_trends(self, node: str) -> dict[str, Trend]:
-        """Judge the series that rise and fall with the backups by their troughs."""
-        sizes = {"memory": self.rss_mb(node), "data": [(t, s.used / MB) for t, s in self.nodes[node]]}
+        """Judge the series that rise and fall with the backups, most of them by their troughs."""
+        sizes = {
+            # Memory dips only for seconds, so the depth of its troughs would depend on the samples' timing.
+            "memory": self.rss_mb(node),
+            "data": troughs([(t, s.used / MB) for t, s in self.nodes[node]], _BACKUP_CYCLE_S),
+        }
         found = {
-            f"{node} {name}": judge(troughs(points, _BACKUP_CYCLE_S), min_duration_s=SAWTOOTH_RUN_S)
-            for name, points in sizes.items()
+            f"{node} {name}": judge(points, min_duration_s=SAWTOOTH_RUN_S) for name, points in sizes.items()
         }
         for table in _OF_THE_LOG:
             rows = troughs(self.rows(node, table), _BACKUP_CYCLE_S)

@@ -11,7 +11,7 @@ def watch(growing: str = "", seconds: int = 1800) -> Watch:
     seen = Watch()
     for t in range(0, seconds, 5):
         for node in ("n1", "n2", "n3"):
-            rows = {table.value: 1000 for table in Table}
+            rows = {table.value: 1000 for table in Table} | {"pieces": 1000}
             if growing in rows:
                 rows[growing] += t
             counts = {"threads": 16, "descriptors": 40, "metric series": 900}

@@ -7,10 +7,13 @@ from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
 
+import lmdb
+
 from holdfast.chaos.drills.curves import Mark
 from holdfast.chaos.soak.plot import page, panel
-from holdfast.chaos.soak.probe import own_rss_anon
+from holdfast.chaos.soak.probe import own_rss_anon, read_tables
 from holdfast.chaos.soak.watch import Watch
+from holdfast.storage import pieces
 from holdfast.storage.port import Table
 
 from .kit import watch
@@ -52,6 +55,27 @@ def test_the_log_that_brokers_keep_between_backups_is_no_leak_and_hides_none() -
                 (at, replace(it, used=it.used + int(at % 200) * 300_000)) for at, it in samples
             ]
         assert not_flat(seen) == named
+
+
+def test_samples_that_begin_to_miss_a_short_dip_of_memory_show_no_leak() -> None:
+    seen = watch()
+    seen.nodes["n1"] = [
+        (at, replace(it, rss_anon=60_000_000) if at % 200 == 0 and at < 1200 else it)
+        for at, it in seen.nodes["n1"]
+    ]
+    assert not_flat(seen) == []
+
+
+def test_the_pieces_of_large_entries_are_no_free_pages(tmp_path: Path) -> None:
+    with lmdb.open(str(tmp_path), max_dbs=len(Table) + 1) as environment:
+        for table in Table:
+            environment.open_db(table.value.encode())
+        with environment.begin(environment.open_db(pieces.TABLE), write=True) as txn:
+            txn.put(b"1", bytes(1_000_000))
+    _, free_pages, _, rows = read_tables(tmp_path)
+    assert free_pages < 10
+    assert rows["pieces"] == 1
+    assert not_flat(watch("pieces")) == ["n1 rows of pieces", "n2 rows of pieces"]
 
 
 def test_only_the_tables_of_the_log_may_be_sawtooths() -> None:
