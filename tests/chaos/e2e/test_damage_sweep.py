@@ -7,6 +7,7 @@ import sys
 import pytest
 
 
+@pytest.mark.not_with_secure("its brokers are simulated, and have no certificates")
 @pytest.mark.timeout(3600)
 @pytest.mark.release(but=["sample"])
 @pytest.mark.parametrize(
