@@ -13,8 +13,6 @@ from holdfast.cluster.levels import LATEST
 from tests.support.upgrading import wait_level
 from tests.support.waiting import eventually_sync
 
-pytestmark = pytest.mark.not_with_secure("the programs are given no certificate")
-
 #: Each call prints its record's key, and lasts until a line comes.
 PROGRAM = """
 import sys, holdfast
