@@ -99,6 +99,8 @@ FOUND = {
     "on_replay=run workers=2 replay.start=cut replay.topics replay.rate=0.125 flaky hangs parked "
     "ignores_cancel=hangs leader_dies=after start_replay resume_replay cancel_replay seek_group=back "
     "dead_letter_record erase recall=discard",
+    "a hanging retry passes for a breaker's trial": "6305134280034 ordering=none timeout on_replay=function "
+    "hangs ignores_cancel=hangs",
     "hanging retries waste a tenant's rate": "5571777880040 ordering=none batch=4 retry=endless dead_letter "
     "max_lease=30 where fair_by=key tenant_rate=10/m on_replay=run hangs parked filter_error start_replay "
     "seek_group=back",

@@ -113,7 +113,8 @@ class Selection:
             # delivery.
             packed = set(draft.fetched.flows)
             others, before = [flow for flow in failing if flow not in packed], holder.in_flight
-            if share.has_paused and holder.credits == 1:
+            # A breaker's trial is a delivery's only record. One credit that is left over asks for no trial.
+            if draft.is_empty and share.has_paused and holder.credits == 1:
                 self._lease_trial(others)
             if gives_way:
                 if draft.is_empty and not self._group.has_waiting_tenants:
