@@ -27,7 +27,7 @@ from holdfast.errors import InternalError, StorageError
 from holdfast.storage import configuration, leaderships
 from holdfast.storage import journal as rows
 from holdfast.storage.configuration import StoredConfiguration
-from holdfast.storage.damage import START_OVER, DamagedRowError
+from holdfast.storage.damage import START_OVER, DamagedRowError, inconsistent
 from holdfast.storage.leaderships import Leadership
 from holdfast.storage.port import Reader, Store, Table
 
@@ -462,7 +462,7 @@ class StoreJournal:
         """Return the configuration at ``index``, which is being applied, and drop older notes."""
         kept = [note for note in self._notes if note.index >= index]
         if not kept or kept[0].index != index:
-            raise InternalError(f"the configuration of entry {index} was not recorded")
+            raise inconsistent(f"the configuration of entry {index} was not recorded")
         if len(kept) < len(self._notes):
             self._notes = kept
             configuration.write_notes(self._store.writer(), kept)
