@@ -207,10 +207,10 @@ class Scene:
         if known != self.acknowledged:
             raise Divergence(f"n3 serves {len(known)} of {len(self.acknowledged)} acknowledged records")
 
-    def hides_rows(self) -> bool:
-        """Tell whether a scan of one of n2's tables finds fewer rows than LMDB has counted."""
+    def hides_rows(self, tables: list[str]) -> bool:
+        """Tell whether a scan of one of these tables of n2 finds fewer rows than LMDB has counted."""
         with self._n2.store.read() as ours:
-            return any(sum(1 for _ in ours.scan(table)) < ours.count(table) for table in Table)
+            return any(sum(1 for _ in ours.scan(table)) < ours.count(table) for table in map(Table, tables))
 
     def differing_tables(self) -> list[str]:
         """Return the tables in which n2 differs from n3, once all brokers have applied the whole log."""

@@ -87,7 +87,7 @@ def _judge(scene: Scene, log: io.StringIO) -> Outcome:
     if refusal is None and damaged:
         return Outcome(FAILED, f"the damage stays: {log.getvalue()[:300]}")
     if tables := scene.differing_tables():
-        kind = "limit: hidden rows" if scene.hides_rows() else FAILED
+        kind = "limit: hidden rows" if scene.hides_rows(tables) else FAILED
         return Outcome(kind, f"n2 differs in {tables}; {log.getvalue()[:300]}")
     if refusal is not None:
         return Outcome("refused", str(refusal))

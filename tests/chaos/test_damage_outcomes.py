@@ -44,5 +44,5 @@ def test_replicas_may_differ_only_if_a_page_hides_rows(scene, monkeypatch, is_pr
     for found in re.finditer(re.escape(struct.pack("<H", len(key)) + key), scene.files[DATA]):
         struct.pack_into("<H", content, found.start() // PAGE * PAGE + END_OF_POINTERS, HEADER + 4)
     if not is_proven:
-        monkeypatch.setattr(scene, "hides_rows", lambda: False)
+        monkeypatch.setattr(scene, "hides_rows", lambda tables: False)
     assert outcome_with(scene, content).kind == kind
