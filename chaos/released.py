@@ -32,8 +32,10 @@ EIGHTH_LEVEL = "c0dd8219"
 NINTH_LEVEL = "89f10962"
 #: Release 1.0, whose newest feature level is 9 too: its clients, wire and data are kept working.
 FIRST_STABLE = "cd2dda07"
+#: Release 1.1, whose newest feature level is 10: its clients, wire and data are kept working.
+TENTH_LEVEL = "8282c00b"
 #: The release that benchmarks and `buf breaking` compare this checkout with.
-LAST_RELEASE = FIRST_STABLE
+LAST_RELEASE = TENTH_LEVEL
 #: For each released feature level, the last release whose newest level it is.
 OF_LEVEL = {
     1: FIRST_RELEASE,
@@ -45,6 +47,7 @@ OF_LEVEL = {
     7: SEVENTH_LEVEL,
     8: EIGHTH_LEVEL,
     9: FIRST_STABLE,
+    10: TENTH_LEVEL,
 }
 #: The newest feature level of every release, in the order of the levels.
 LEVEL_OF = {commit: level for level, commit in sorted([*OF_LEVEL.items(), (9, NINTH_LEVEL)])}

@@ -117,6 +117,7 @@ _OF_LEVEL: Mapping[int, StateLimits] = {
     8: _WIDE,
     9: _WIDE,
     10: _WIDE,
+    11: _WIDE,
 }
 
 

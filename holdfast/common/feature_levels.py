@@ -10,7 +10,7 @@ from typing import NamedTuple
 from holdfast.errors import FailedPreconditionError
 
 #: The first release that knows each level.
-RELEASES = {level: f"0.{level}.0" for level in range(1, 10)} | {10: "1.1.0"}
+RELEASES = {level: f"0.{level}.0" for level in range(1, 10)} | {10: "1.1.0", 11: "1.2.0"}
 
 
 class Feature(NamedTuple):

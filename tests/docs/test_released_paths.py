@@ -17,6 +17,7 @@ SUBJECTS = {
     "README.md": ["# Holdfast"],
     "build/changing-types.md": ["breaking change"],
     "build/conditions.md": ["CEL", "## The language"],
+    "build/consuming.md": ["## Change the ordering or the semantics"],
     "build/languages.md": ["Go", "Java"],
     "build/repartitioning.md": ["holdfast repartition start"],
     "operate/after-a-mistake.md": ["Rebuild"],
@@ -50,6 +51,7 @@ def test_each_named_page_leads_to_its_subject(commit):
     for name, anchor in named_pages(commit):
         page = (ROOT / "docs" / name).read_text()
         if anchor:
-            assert re.search(rf'<a id="{anchor}"></a>`(?i:{anchor})`', page), f"{name}#{anchor}"
+            alert, heading = f'<a id="{anchor}"></a>`{anchor}`', f"^#+ {anchor.replace('-', '.')}$"
+            assert re.search(f"(?im){alert}|{heading}", page), f"{name}#{anchor}"
         else:
             assert [text for text in SUBJECTS[name] if text not in page] == [], name

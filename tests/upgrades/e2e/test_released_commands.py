@@ -164,14 +164,15 @@ def run_script(cluster, folder, tree):
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
-def test_commands_keep_their_exit_statuses_and_json_fields(tmp_path):
+@pytest.mark.parametrize("release", [released.FIRST_STABLE, released.LAST_RELEASE])
+def test_commands_keep_their_exit_statuses_and_json_fields(tmp_path, release):
     runs = []
     with ExitStack() as clusters, ThreadPoolExecutor() as threads:
-        for name, tree in (("then", released.source(released.LAST_RELEASE)), ("now", None)):
+        for name, tree in (("then", released.source(release)), ("now", None)):
             cluster = LocalCluster(tmp_path / name, size=1)
             cluster.brokers["n1"].release = tree
             clusters.enter_context(cluster)
-            wait_level(cluster, max(released.OF_LEVEL) if tree else LATEST)
+            wait_level(cluster, released.LEVEL_OF[release] if tree else LATEST)
             runs.append(threads.submit(run_script, cluster, tmp_path / name, tree))
         then, now = (each.result() for each in runs)
     assert sum(map(len, then)) > 1_000
