@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 from typing import Any
 
@@ -14,7 +15,7 @@ Table = dict[str, Any]
 
 def dotted(keys: Keys) -> str:
     """Write keys as in the header of a table."""
-    return tomlkit.key(keys).as_string()
+    return _as_toml_1_0(tomlkit.key(keys).as_string())
 
 
 def write_value(value: Any) -> str:
@@ -22,16 +23,22 @@ def write_value(value: Any) -> str:
     if isinstance(value, dict):
         table = tomlkit.inline_table()
         table.update(value)
-        return table.as_string()
+        return _as_toml_1_0(table.as_string())
     if isinstance(value, list):
         return f"[{', '.join(map(write_value, value))}]"
     # JSON is easier to read in a literal string, where quotes need no backslash.
     if isinstance(value, str) and '"' in value and value.replace("\n", "").isprintable():
-        if "\n" in value and "'''" not in value:
+        # TOML drops a line break at the start, which tomlkit before 0.15.1 does not make up for.
+        if "\n" in value and not value.startswith("\n") and "'''" not in value:
             return tomlkit.string(value, literal=True, multiline=True).as_string()
-        if "'" not in value:
+        if "\n" not in value and "'" not in value:
             return tomlkit.string(value, literal=True).as_string()
-    return str(tomlkit.item(value).as_string())
+    return _as_toml_1_0(tomlkit.item(value).as_string())
+
+
+def _as_toml_1_0(text: str) -> str:
+    r"""Replace the escape ``\e``, which some versions of tomlkit write and ``tomllib`` cannot read."""
+    return re.sub(r"\\.", lambda escape: r"\u001b" if escape[0] == r"\e" else escape[0], text)
 
 
 def write_tables(tables: dict[Keys, Table]) -> str:

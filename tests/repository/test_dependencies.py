@@ -80,6 +80,11 @@ def test_holdfast_works_on_the_lowest_sqlalchemy(tmp_path):
     run_with(allowed.replace(">=", "=="), WITH_SQLALCHEMY, tmp_path)
 
 
+@pytest.mark.parametrize("version", ["0.13.2", "0.15.1"])
+def test_the_lowest_tomlkit_and_one_with_newer_escapes_write_what_python_reads(version, tmp_path):
+    run_with(f"tomlkit=={version}", ["tests/apply/test_toml_text.py", "tests/apply/test_export.py"], tmp_path)
+
+
 def run_with(requirement, tests, folder):
     """Run tests with a package that hides the installed one."""
     subprocess.run(
