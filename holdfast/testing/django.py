@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import unittest
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -15,10 +16,10 @@ from django.test import TestCase
 
 from holdfast.client.model.clock import Clock
 from holdfast.errors import FailedPreconditionError
-from holdfast.integrations.django import backend, project
+from holdfast.integrations.django import project
+from holdfast.integrations.django.backends import BACKEND_MODULE, backends
 from holdfast.integrations.django.database import Outbox, open_transactions
 from holdfast.integrations.django.events import import_handlers
-from holdfast.integrations.django.worker import task_handler
 from holdfast.integrations.task_queues import logger
 from holdfast.outbox.relay import Relay
 from holdfast.testing.bus import TestBus
@@ -42,14 +43,18 @@ def project_test_bus() -> Iterator[SyncTestBus]:
     import_handlers()
     bus = project.project_client()
     bus.close()  # An earlier test without a bus may have opened the client.
-    backend._queues.clear()  # The cached queues remember the topics of the previous test.
+    if backend := sys.modules.get(BACKEND_MODULE):
+        backend._queues.clear()  # The cached queues remember the topics of the previous test.
     with ExitStack() as stack:
         stack.enter_context(patch.object(bus._client._host.starter.scope, "around", _in_savepoints))
         for connection in connections.all():
             stack.enter_context(patch.object(connection, "close"))
         test = stack.enter_context(TestBus(bus, setup=project.setting("SETUP"), start=Clock().now()))
         _check_handlers()
-        for each in backend.backends():
+        for each in backends():
+            # Only a project with tasks has the task framework that this module needs.
+            from holdfast.integrations.django.worker import task_handler  # noqa: PLC0415
+
             if not each.has_own_client:
                 if not each.queues:
                     logger.warning("tests run no task of TASKS[%r] until its QUEUES lists queues", each.alias)
@@ -83,10 +88,11 @@ def _check_handlers() -> None:
 @contextmanager
 def _relaying() -> Iterator[None]:
     """Store the tasks that wait for the test's commit, and check what the relay leaves behind."""
-    for connection in open_transactions():
-        for _, callback, _ in list(connection.run_on_commit):
-            if getattr(callback, "func", None) is backend.count_commit:
-                callback()
+    if backend := sys.modules.get(BACKEND_MODULE):
+        for connection in open_transactions():
+            for _, callback, _ in list(connection.run_on_commit):
+                if getattr(callback, "func", None) is backend.count_commit:
+                    callback()
     yield
     _check_outbox()
 

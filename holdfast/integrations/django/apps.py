@@ -11,7 +11,7 @@ from django.db import router
 
 from holdfast.errors import ConfigurationError
 from holdfast.integrations.django import project
-from holdfast.integrations.django.backend import backends, uses_setting
+from holdfast.integrations.django.backends import backends, uses_setting
 
 
 class HoldfastConfig(AppConfig):

@@ -11,7 +11,6 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
@@ -19,7 +18,7 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.django import project
 from holdfast.integrations.django.database import open_transactions
 from holdfast.integrations.django.events import publish
-from holdfast.integrations.django.framework import BaseTaskBackend, base, signals, task_backends
+from holdfast.integrations.django.framework import BaseTaskBackend, base, signals
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues, logger, shared_client
 
 #: Django makes a backend for each thread or request. Backends with equal options share their queues.
@@ -124,16 +123,6 @@ class Backend(BaseTaskBackend):
 
     def _announce_stored(self, result: Any) -> None:
         self.announce(signals.task_enqueued, result, enqueued_at=timezone.now())
-
-
-def backends() -> list[Backend]:
-    """Return the backends in ``TASKS`` that use Holdfast."""
-    return [each for each in task_backends.all() if isinstance(each, Backend)]
-
-
-def uses_setting() -> bool:
-    """Tell whether ``HOLDFAST`` is ours. A project with only tasks may have its own setting of that name."""
-    return project.has_tables() or (hasattr(settings, "HOLDFAST") and not backends())
 
 
 def _after_commits(action: Callable[[], None]) -> None:

@@ -21,7 +21,7 @@ from recipes import recipe
 
 import holdfast
 from holdfast.errors import InvalidArgumentError
-from holdfast.integrations.django import bus, pools, project, publish
+from holdfast.integrations.django import bus, pools, project, publish, worker
 from holdfast.integrations.django.framework import base
 from holdfast.integrations.django.management.commands import holdfast_worker
 from holdfast.integrations.django.tables.models import Inbox
@@ -138,7 +138,7 @@ def start_worker(*arguments):
     client = MagicMock(handlers=bus.handlers)
     with (
         patch.object(holdfast_worker, "run_worker", lambda load, *_, **__: load() and 0),
-        patch.object(holdfast_worker, "task_handler", lambda backend, queue, _: f"{backend.alias}/{queue}"),
+        patch.object(worker, "task_handler", lambda backend, queue, _: f"{backend.alias}/{queue}"),
         patch.object(project, "project_client", lambda: client),
         patch.object(holdfast_worker.Command, "check_migrations"),
         patch.object(project, "fresh_connections", MagicMock()),

@@ -17,7 +17,7 @@ from holdfast import HoldfastError
 from holdfast.contexts.file import find
 from holdfast.contexts.target import LAUNCHER, PROJECT, Target
 from holdfast.integrations.django import project
-from holdfast.integrations.django.backend import backends, uses_setting
+from holdfast.integrations.django.backends import backends, uses_setting
 
 
 class Command(BaseCommand):
