@@ -44,6 +44,7 @@ BENCHMARKS = {
     "telemetry": ("telemetry", "the same work with and without traces and metrics"),
     "tenants": ("tenants", "how long tenants wait behind another tenant's backlog"),
     "timers": ("timers", "a million delayed records"),
+    "web-process": ("web_process", "what an outbox adds to the start of a web process, beside release 1.1"),
 }
 
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+
+#: The headers of one record. Names may repeat, and the order is kept.
+Headers = Sequence[tuple[str, bytes]]
 
 #: The prefix of Holdfast's own headers. A record's limits ignore such headers, up to the two maximums below.
 OWN = "holdfast-"

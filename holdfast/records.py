@@ -11,7 +11,6 @@ from __future__ import annotations
 import threading
 from array import array
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import IntEnum
 from itertools import accumulate, compress
 from operator import add
@@ -23,11 +22,13 @@ import zstandard
 from google.protobuf.message import DecodeError, EncodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from holdfast.codec.batch_limits import DEFAULT_LIMITS as DEFAULT_LIMITS  # noqa: PLC0414
+from holdfast.codec.batch_limits import BatchLimits as BatchLimits  # noqa: PLC0414
 from holdfast.codec.header_column import HeaderColumn, encode_headers
-from holdfast.codec.header_column import Headers as Headers  # noqa: PLC0414  (others import it from here)
 from holdfast.codec.wire_format import OpenBatch, ValueColumn, find_values, join_values, open_batch, varint
 from holdfast.errors import CorruptBatchError, MalformedBatchError, RecordTooLargeError
 from holdfast.headers import MAX_OWN_BYTES, MAX_OWN_HEADERS, OWN
+from holdfast.headers import Headers as Headers  # noqa: PLC0414  (others import these from here)
 from holdfast.v1 import records_pb2
 
 _MIN_TIME = -(1 << 63)
@@ -52,31 +53,6 @@ class Compression(IntEnum):
 
     NONE = records_pb2.COMPRESSION_NONE
     ZSTD = records_pb2.COMPRESSION_ZSTD
-
-
-@dataclass(frozen=True, slots=True)
-class BatchLimits:
-    """Holds a broker's limits, in bytes except for ``max_headers``. Holdfast's own headers do not count.
-
-    Attributes:
-        max_record_bytes: key, value, header names and header values of one
-            record together. Topics may set a lower or higher one.
-        max_batch_bytes: a batch as sent, and its records once decompressed.
-        max_key_bytes: one key. 4 KiB: keys are identifiers, and every reader
-            that groups by key keeps them in memory.
-        max_headers: headers of one record.
-        max_header_bytes: names and values of one record's headers together;
-            a single name is at most 256 bytes.
-    """
-
-    max_record_bytes: int = 1 << 20
-    max_batch_bytes: int = 16 << 20
-    max_key_bytes: int = 4096
-    max_headers: int = 64
-    max_header_bytes: int = 16 << 10
-
-
-DEFAULT_LIMITS = BatchLimits()
 
 
 class BatchFacts(msgspec.Struct, frozen=True, gc=False):

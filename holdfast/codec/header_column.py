@@ -13,10 +13,8 @@ from operator import attrgetter, lt, sub
 
 from holdfast.codec.wire_format import varint
 from holdfast.errors import MalformedBatchError
+from holdfast.headers import Headers
 from holdfast.v1 import header_views_pb2, records_pb2
-
-#: The headers of one record. Names may repeat, and the order is kept.
-Headers = Sequence[tuple[str, bytes]]
 
 #: A batch's headers are decoded in bulk only if at least ``_MANY`` records, and at least 1/``_MANY`` of all
 #: its records, have headers.

@@ -11,6 +11,7 @@ of that topic. So is a record that a handler publishes to another topic with the
 from __future__ import annotations
 
 from collections.abc import Callable, Container
+from typing import TYPE_CHECKING
 
 from holdfast.headers import (
     DEAD_TOPIC,
@@ -23,8 +24,11 @@ from holdfast.headers import (
     REDRIVE_PARTITION,
     REDRIVE_TARGET,
     REDRIVE_TOPIC,
+    Headers,
 )
-from holdfast.records import DecodedBatch, Headers
+
+if TYPE_CHECKING:
+    from holdfast.records import DecodedBatch
 
 #: If an uncompressed batch does not contain these bytes, it holds no redriven copy.
 MARK = REDRIVE.encode()

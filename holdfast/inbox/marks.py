@@ -21,9 +21,9 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from holdfast.client.handlers.calling.inbox_watch import Sighting, sighting_of
+from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
 from holdfast.client.model.handler_errors import RejectRecord
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
@@ -38,6 +38,9 @@ from holdfast.text import shell
 from holdfast.text.advice_log import advice_logger
 from holdfast.text.places import format_place
 from holdfast.text.sizes import counted
+
+if TYPE_CHECKING:
+    from holdfast.client.handlers.calling.inbox_watch import InboxWatch, Sighting
 
 logger = advice_logger(__name__)
 
@@ -109,7 +112,7 @@ class Marks:
 
         A copy that `holdfast repartition` has made is also judged by its original.
         """
-        sighting = sighting_of(record)
+        sighting = _sighting_of(record)
         source = original_of(record.headers)
         known = None if source is None else (yield sql.of_original, self._at(*source))
         if known is not None and known < 0 and not record.redriven:
@@ -254,6 +257,14 @@ class Marks:
                 "floor": floor,
                 "keep": float(keep),
             }
+
+
+def _sighting_of(record: Record) -> Sighting | None:
+    """Find the running call of a record; return None outside of handlers. Any thread may ask."""
+    # A program's test may pass a stand-in that has only the attributes of a record.
+    source = record[SUBSCRIPTION_FIELD] if isinstance(record, tuple) else None
+    watch: InboxWatch | None = getattr(source, "inbox_watch", None)
+    return None if watch is None else watch.find(record)
 
 
 def _inserting(plain: str, limited: str, values: dict[str, Any], sighting: Sighting | None) -> Steps[Any]:

@@ -6,16 +6,17 @@ import logging
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from numbers import Integral, Real
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 from uuid import UUID
 
 from holdfast.common.django_types import is_lazy_text, is_model
-from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
-from holdfast.headers import LATE, REDRIVE, ROUTE
-from holdfast.records import Headers
+from holdfast.headers import LATE, REDRIVE, ROUTE, Headers
 from holdfast.text.arguments import parsing
 from holdfast.text.rates import parse_rate
+
+if TYPE_CHECKING:
+    from holdfast.conditions import Condition
 
 logger = logging.getLogger(__name__)
 
@@ -179,6 +180,8 @@ def _utf8(text: str, field: str) -> bytes:
 
 def to_condition(where: str | Condition) -> Condition:
     """Return a caller's condition, and log a warning for each comparison that is probably a mistake."""
+    from holdfast.conditions import Condition  # noqa: PLC0415  (an outbox needs no conditions)
+
     condition = where if isinstance(where, Condition) else Condition(where)
     for warning in condition.warnings:
         logger.warning("%s", warning)

@@ -10,8 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING
 
-from holdfast.headers import TRACEPARENT, TRACESTATE
-from holdfast.records import Headers
+from holdfast.headers import TRACEPARENT, TRACESTATE, Headers
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context

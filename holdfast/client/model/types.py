@@ -18,13 +18,13 @@ from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, subscription_of
 from holdfast.client.model.times import Duration, from_us, moment
 from holdfast.common.redrives import is_copy, may_have_copies
 from holdfast.errors import FailedPreconditionError
-from holdfast.headers import LATE, route_origin
-from holdfast.records import DecodedBatch, Headers
+from holdfast.headers import LATE, Headers, route_origin
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context
 
     from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
+    from holdfast.records import DecodedBatch
 
 _T = TypeVar("_T")
 

@@ -1,26 +1,20 @@
-"""Runs the statements of the outbox and the inbox on Django's connections."""
+"""Runs the statements of the outbox on Django's connections."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from django.db import connections
 
-from holdfast import Record
 from holdfast.database.errors import DatabaseError
 from holdfast.database.styles import for_psycopg
-from holdfast.inbox.marks import Marks
-from holdfast.inbox.statements import Statements, Steps, for_postgres, for_sqlite, run
 from holdfast.integrations.django.project import database_alias
 from holdfast.outbox.pace import Location, has_relays, wake
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
 
-_T = TypeVar("_T")
 
-
-def _execute(connection: Any, text: str, values: Mapping[str, Any]) -> Any:
+def execute(connection: Any, text: str, values: Mapping[str, Any]) -> Any:
     """Return the rows of a query, or the number of rows that another statement changes."""
     with connection.cursor() as cursor:
         # Django accepts psycopg's style of parameters for every database.
@@ -44,14 +38,14 @@ class Outbox(Rows):
                 f"the open transaction is in the database {others[0].alias!r}, but the outbox is in "
                 f"{connection.alias!r}, so a rollback would not remove the record: see HOLDFAST['DATABASE']"
             )
-        _execute(connection, self._put_sql, row)
+        execute(connection, self._put_sql, row)
         # Django refuses `on_commit` in a transaction that the program commits by hand.
         if has_relays() and (connection.in_atomic_block or connection.get_autocommit()):
             connection.on_commit(wake_relay)
 
     def resend(self, topic: str | None) -> int:
         """Return the rows that were set aside to the relay, and count them."""
-        return int(_execute(connections[database_alias()], self._resend_sql, {"topic": topic}))
+        return int(execute(connections[database_alias()], self._resend_sql, {"topic": topic}))
 
     def connect(self) -> Any:
         """Open a connection for the relay alone. Django must not renew it, because it holds the lock."""
@@ -62,29 +56,7 @@ class Outbox(Rows):
     def _dialect(self, connection: Any) -> Dialect:
         return (dialect_for_sqlite if connection.vendor == "sqlite" else dialect_for_postgres)(self.table)
 
-    _query = _change = staticmethod(_execute)
-
-
-class Inbox(Marks):
-    """Keeps a group's inbox in the project's database."""
-
-    def __init__(self, group: str) -> None:
-        super().__init__(group)
-        self.alias = database_alias()
-        is_sqlite = connections[self.alias].vendor == "sqlite"
-        self._sql: Statements = (for_sqlite if is_sqlite else for_postgres)(self.table)
-
-    def begin(self, record: Record) -> bool:
-        """Mark a record as handled in the current transaction. Return False if it was handled before."""
-        return self._run(self._beginning(self._sql, record))
-
-    def prune(self, offsets: Mapping[tuple[str, int], int]) -> None:
-        """Delete the old marks below the group's offsets."""
-        self._run(self._pruning(self._sql, list(self.pruned(offsets, None))))
-
-    def _run(self, steps: Steps[_T]) -> _T:
-        execute = partial(_execute, connections[self.alias])
-        return run(steps, lambda *given: execute(*given)[0][0], execute)
+    _query = _change = staticmethod(execute)
 
 
 def open_transactions() -> list[Any]:

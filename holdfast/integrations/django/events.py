@@ -1,4 +1,7 @@
-"""Publishes events through the outbox, and handles them through an inbox."""
+"""Publishes events through the outbox, and handles them through an inbox.
+
+The parts for handlers are imported on first use, so that a process that only publishes loads no client.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,8 @@ from typing import Any, ParamSpec, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
 
-from holdfast import Handler
+import holdfast
 from holdfast.integrations.django.database import Outbox
-from holdfast.integrations.django.once import run_once
 from holdfast.integrations.django.project import handler_modules, project_client
 
 P = ParamSpec("P")
@@ -46,7 +48,7 @@ def resend(topic: str | None = None) -> int:
 
 def subscriber(
     topics: str | Sequence[str], *, group: str, once: bool = False, **options: Any
-) -> Callable[[Callable[P, R]], Handler[P, R]]:
+) -> Callable[[Callable[P, R]], holdfast.Handler[P, R]]:
     """Return a decorator that adds a handler to the project's client.
 
     Args:
@@ -57,7 +59,9 @@ def subscriber(
         options: those of ``holdfast.subscriber``.
     """
 
-    def decorate(function: Callable[P, R]) -> Handler[P, R]:
+    def decorate(function: Callable[P, R]) -> holdfast.Handler[P, R]:
+        from holdfast.integrations.django.once import run_once  # noqa: PLC0415
+
         if inspect.iscoroutinefunction(function):
             raise ImproperlyConfigured(f"define the handler of group {group} without async")
         call, extra = run_once(function, group, options) if once else (function, {})
@@ -75,8 +79,8 @@ def import_handlers() -> None:
                 bus.include(handler)
 
 
-def handlers_in(module: ModuleType) -> list[Handler[Any, Any]]:
+def handlers_in(module: ModuleType) -> list[holdfast.Handler[Any, Any]]:
     """Return the handlers that a module defines or imports."""
     # `isinstance` is avoided, because it evaluates lazy objects.
-    found = [value for value in list(vars(module).values()) if issubclass(type(value), Handler)]
+    found = [value for value in list(vars(module).values()) if issubclass(type(value), holdfast.Handler)]
     return [each for handler in found for each in (*handler.stacked_on, handler)]

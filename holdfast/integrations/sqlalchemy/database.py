@@ -1,30 +1,31 @@
-"""Defines ``Database``, the one object that a program's requests, handlers and worker share."""
+"""Defines ``Database``, the one object that a program's requests, handlers and worker share.
+
+The parts for a worker are imported on first use, so that a process that only puts events loads no client.
+"""
 
 from __future__ import annotations
 
 import logging
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from sqlalchemy import Connection, Engine, MetaData, SingletonThreadPool, StaticPool
+from sqlalchemy import Connection, Engine, MetaData
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, async_sessionmaker
 from sqlalchemy.orm import sessionmaker
 
-from holdfast import Client, Handler
 from holdfast.database.errors import DatabaseError
 from holdfast.errors import InvalidArgumentError
 from holdfast.inbox.marks import KEEP
 from holdfast.inbox.sqlalchemy import SqlAlchemyInbox
-from holdfast.integrations.sqlalchemy.forks import detach_forked_children
-from holdfast.integrations.sqlalchemy.once import AsyncOnce, Once, warn_of_second_connections
-from holdfast.integrations.sqlalchemy.pools import warn_of_small_pool
-from holdfast.integrations.sqlalchemy.relaying import OwnOutbox, watching
-from holdfast.outbox.relay import Relay
 from holdfast.outbox.sqlalchemy import SqlAlchemyOutbox
+
+if TYPE_CHECKING:
+    from holdfast import Client, Handler
+    from holdfast.integrations.sqlalchemy.once import Once
 
 logger = logging.getLogger("holdfast.integrations")
 
@@ -110,29 +111,16 @@ class Database(SqlAlchemyOutbox):
         stop: Callable[[], object],
     ) -> AsyncIterator[None]:
         """Serve a worker during a block; see ``WorkerDatabase``."""
+        from holdfast.integrations.sqlalchemy.worker import serving  # noqa: PLC0415
+
         engine = self._engine()
         self._dialect(engine)
-        if isinstance(engine.pool, StaticPool | SingletonThreadPool):
-            raise DatabaseError(
-                f"a worker needs separate connections, but the engine has a {type(engine.pool).__name__}: "
-                "give SQLite a file, such as sqlite:///test.db, and leave out poolclass="
-            )
-        plain = engine.sync_engine if isinstance(engine, AsyncEngine) else engine
-        warn_of_small_pool(plain, handlers)
-        warn_of_second_connections(plain)
-        detach_forked_children(plain)
-        async with AsyncExitStack() as stack:
-            # The pool's idle connections may belong to this event loop, which can end with the worker.
-            (stack.callback if engine is plain else stack.push_async_callback)(engine.dispose)
+        with ExitStack() as stack:
             # In a `TestBus`, the age of a record is counted in virtual time.
             stack.callback(setattr, self, "_now", self._now)
             self._now = lambda: client.clock.now().timestamp()
-            if relays:
-                relay = Relay(client, OwnOutbox(), engine.connect, strict_order=True)
-                await stack.enter_async_context(relay._running(stop))
-            else:
-                await stack.enter_async_context(watching(engine, self.table))
-            yield
+            async with serving(engine, client, handlers, relays=relays, stop=stop):
+                yield
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +132,8 @@ class Inbox:
     _keep: float | str | timedelta
 
     def _once(self, group: str, topics: Sequence[str]) -> Once:
+        from holdfast.integrations.sqlalchemy.once import AsyncOnce, Once  # noqa: PLC0415
+
         database, name = self._database, group if self._name is None else self._name
         marks = SqlAlchemyInbox(name, keep=self._keep, now=lambda: database._now())  # noqa: PLW0108
         for topic in topics:

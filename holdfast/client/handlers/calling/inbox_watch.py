@@ -48,14 +48,6 @@ class Sighting(NamedTuple):
     job: Job
 
 
-def sighting_of(record: Record) -> Sighting | None:
-    """Find the running call of a record; return None outside of handlers. Any thread may ask."""
-    # A program's test may pass a stand-in that has only the attributes of a record.
-    source = record[SUBSCRIPTION_FIELD] if isinstance(record, tuple) else None
-    watch: InboxWatch | None = getattr(source, "inbox_watch", None)
-    return None if watch is None else watch.find(record)
-
-
 class InboxWatch:
     """Serves the inboxes of one runner. It must be created on the member's loop; any thread may use it.
 

@@ -1,0 +1,30 @@
+"""Defines the limits of records and batches. An outbox reads them without loading protobuf."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class BatchLimits:
+    """Holds a broker's limits, in bytes except for ``max_headers``. Holdfast's own headers do not count.
+
+    Attributes:
+        max_record_bytes: key, value, header names and header values of one
+            record together. Topics may set a lower or higher one.
+        max_batch_bytes: a batch as sent, and its records once decompressed.
+        max_key_bytes: one key. 4 KiB: keys are identifiers, and every reader
+            that groups by key keeps them in memory.
+        max_headers: headers of one record.
+        max_header_bytes: names and values of one record's headers together;
+            a single name is at most 256 bytes.
+    """
+
+    max_record_bytes: int = 1 << 20
+    max_batch_bytes: int = 16 << 20
+    max_key_bytes: int = 4096
+    max_headers: int = 64
+    max_header_bytes: int = 16 << 10
+
+
+DEFAULT_LIMITS = BatchLimits()

@@ -1,0 +1,52 @@
+"""Prepares an engine for a worker, and runs the relay of its outbox."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Any
+
+from sqlalchemy import Engine, SingletonThreadPool, StaticPool
+from sqlalchemy.ext.asyncio import AsyncEngine
+
+from holdfast import Client, Handler
+from holdfast.database.errors import DatabaseError
+from holdfast.integrations.sqlalchemy.forks import detach_forked_children
+from holdfast.integrations.sqlalchemy.once import warn_of_second_connections
+from holdfast.integrations.sqlalchemy.pools import warn_of_small_pool
+from holdfast.integrations.sqlalchemy.relaying import OwnOutbox, watching
+from holdfast.outbox.relay import Relay
+from holdfast.outbox.rows import TABLE
+
+
+@asynccontextmanager
+async def serving(
+    engine: Engine | AsyncEngine,
+    client: Client,
+    handlers: Sequence[Handler[Any, Any]],
+    *,
+    relays: bool,
+    stop: Callable[[], object],
+) -> AsyncIterator[None]:
+    """Serve a worker during a block; see ``WorkerDatabase``."""
+    if isinstance(engine.pool, StaticPool | SingletonThreadPool):
+        raise DatabaseError(
+            f"a worker needs separate connections, but the engine has a {type(engine.pool).__name__}: "
+            "give SQLite a file, such as sqlite:///test.db, and leave out poolclass="
+        )
+    plain = engine.sync_engine if isinstance(engine, AsyncEngine) else engine
+    warn_of_small_pool(plain, handlers)
+    warn_of_second_connections(plain)
+    detach_forked_children(plain)
+    async with AsyncExitStack() as stack:
+        # The pool's idle connections may belong to this event loop, which can end with the worker.
+        if isinstance(engine, AsyncEngine):
+            stack.push_async_callback(engine.dispose)
+        else:
+            stack.callback(engine.dispose)
+        if relays:
+            relay = Relay(client, OwnOutbox(), engine.connect, strict_order=True)
+            await stack.enter_async_context(relay._running(stop))
+        else:
+            await stack.enter_async_context(watching(engine, TABLE))
+        yield
