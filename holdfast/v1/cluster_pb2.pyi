@@ -181,10 +181,12 @@ class RemoveBrokerRequest(_message.Message):
     def __init__(self, node_id: _Optional[str] = ...) -> None: ...
 
 class TransferLeadershipRequest(_message.Message):
-    __slots__ = ("node_id",)
+    __slots__ = ("node_id", "former_leader_id")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    FORMER_LEADER_ID_FIELD_NUMBER: _ClassVar[int]
     node_id: str
-    def __init__(self, node_id: _Optional[str] = ...) -> None: ...
+    former_leader_id: str
+    def __init__(self, node_id: _Optional[str] = ..., former_leader_id: _Optional[str] = ...) -> None: ...
 
 class SwitchSiteRequest(_message.Message):
     __slots__ = ("site", "allow_fewer")

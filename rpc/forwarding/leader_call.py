@@ -1,4 +1,4 @@
-"""Forwards calls that only the leader can answer, without parsing their bytes."""
+"""Forwards calls that only the leader can answer."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.handlers import Context, Req, Unary, parse
 from holdfast.rpc.node.status import abort
 from holdfast.rpc.node.topology import Topology
+from holdfast.v1.cluster_pb2 import TransferLeadershipRequest
 
 #: Builds the error for a call whose answer was lost, from the addresses of the lost leader and its successor.
 Lost = Callable[[str, str | None], HoldfastError]
@@ -68,7 +69,18 @@ class LeaderCall:
                 left = context.time_remaining()
                 timeout = default_timeout if left is None else left
                 if not self.leads:
-                    return await self.unary(path, raw, context, timeout, changes=changes)
+                    asked = self._bridge.progress.leader_id
+                    try:
+                        return await self.unary(path, raw, context, timeout, changes=changes)
+                    except OutcomeUnknownError:
+                        successor = self._bridge.progress.leader_id
+                        if successor in (None, asked) or not _lets_anybody_lead(kind, raw):
+                            raise
+                    # The change of leader has ended the call, but is just what the call asked for. A caller's
+                    # retry would depose the successor too, so let the successor confirm that it leads.
+                    raw = TransferLeadershipRequest(node_id=successor).SerializeToString()
+                    if not self.leads:
+                        return await self.unary(path, raw, context, timeout)
                 return (await behaviour(parse(kind, raw), timeout)).SerializeToString()
             except RemoteStatusError as error:
                 await error.pass_on(context)
@@ -143,6 +155,11 @@ class LeaderCall:
     def _on_progress(self, progress: Progress) -> None:
         if self._channel.active and progress.leader_id is not None:
             self._channel.leader_is(self._topology.client_address(progress.leader_id))
+
+
+def _lets_anybody_lead(kind: type[Req], raw: bytes) -> bool:
+    """Tell whether a request is a transfer of leadership that names no successor."""
+    return kind is TransferLeadershipRequest and not parse(TransferLeadershipRequest, raw).node_id
 
 
 def no_leader(address: str, successor: str | None) -> HoldfastError:

@@ -158,6 +158,12 @@ class ClusterCalls(Calls):
             FailedPreconditionError: the broker does not vote yet.
         """
         request = cluster_pb2.TransferLeadershipRequest(node_id=node_id)
+        if not node_id:
+            # Name the present leader, or a retry after a lost answer would depose its successor too.
+            loop, seconds = asyncio.get_running_loop(), to_seconds(timeout, self.options.timeout)
+            deadline = loop.time() + seconds
+            request.former_leader_id = await self._connected.leader_id(seconds)
+            timeout = max(deadline - loop.time(), _LOOK_SECONDS)
         return (await self._change(Cluster.TransferLeadership, request, timeout)).leader_id
 
     async def switch_site(

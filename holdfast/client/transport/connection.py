@@ -439,6 +439,11 @@ class Connection:
         self._leader = found
         return found
 
+    async def leader_id(self, timeout: float) -> str:
+        """Find the leader as ``leader`` does, and return its id."""
+        await self.leader(timeout)
+        return self._term.leader_id
+
     def _known_leader(self) -> Endpoint | None:
         leader = self._leader
         return leader if leader and leader.leads and leader.verified and not leader.closed else None

@@ -22,6 +22,8 @@ class KnownTerm:
 
     def __init__(self) -> None:
         self.number = 0
+        #: The id of the newest leader that a broker has named.
+        self.leader_id = ""
         #: The last term that the client gave up for a lower term. It is remembered so that the client does
         #: not adopt it again from a broker that kept its disk and still reports that term, without a leader.
         self._outlived = 0
@@ -35,6 +37,7 @@ class KnownTerm:
         elif not status.leader_id or not self._is_outlived(status, now):
             return False
         before, self.number, self._doubted_since = self.number, status.term, None
+        self.leader_id = status.leader_id or self.leader_id
         return before != self.number
 
     def _is_outlived(self, status: ClusterStatus, now: float) -> bool:

@@ -186,7 +186,8 @@ class MembershipService(Service):
             )
         if wanted and wanted not in present.voters:
             raise FailedPreconditionError(f"{wanted} does not vote yet, so it cannot lead")
-        if wanted == own or present.voters == {own}:
+        has_changed = wanted == own if wanted else request.former_leader_id not in ("", own)
+        if has_changed or present.voters == {own}:
             return
 
         def taken() -> bool:
