@@ -31,6 +31,8 @@ def check_name(name: str, *, what: str, field: str) -> str:
 
 #: The name prefix of the hidden groups with which brokers track dead letters.
 HIDDEN_PREFIX = "_dead/"
+#: The ids of the members that stand in for callers of ``Receive`` begin with this.
+RECEIVER_PREFIX = "_receiver-"
 
 
 def check_group_name(name: str, *, field: str = "group") -> str:

@@ -37,6 +37,14 @@ class GroupRebalanced:
 
 
 @dataclass(frozen=True, slots=True)
+class MembersExpelled:
+    """Reports that members have not returned in time, so that others get their records."""
+
+    group: str
+    members: int
+
+
+@dataclass(frozen=True, slots=True)
 class DeliveryPaused:
     """Reports that a partition reached its limit of unacknowledged records."""
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+import math
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.send.workload import Workload
@@ -32,6 +33,8 @@ class Coordinator:
         #: This hosts the groups in the present term. It is None on a follower, and until ``host`` is called.
         self.current: GroupHost | None = None
         self.closed = False
+        #: Maps each stream that waits for its admission to its time of arrival. The oldest comes first.
+        self._arrivals: dict[object, float] = {}
         bridge.listen(self._on_progress)
 
     def host(self) -> GroupHost:
@@ -47,6 +50,19 @@ class Coordinator:
             self._end(moved(None, None))
             self.current = self._make(progress.term)
         return self.current
+
+    @contextmanager
+    def admitting(self) -> Iterator[None]:
+        """Count a stream as waiting for the leader until the block ends."""
+        self._arrivals[stream := object()] = asyncio.get_running_loop().time()
+        try:
+            yield
+        finally:
+            del self._arrivals[stream]
+
+    def oldest_arrival(self) -> float:
+        """Return the event loop's time since which a stream waits for its admission, or infinity."""
+        return next(iter(self._arrivals.values()), math.inf)
 
     def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
         """Claim records of a session on this node for a transaction.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Protocol
 
@@ -34,6 +35,10 @@ from holdfast.v1 import bus_pb2, log_pb2
 logger = logging.getLogger("holdfast.rpc.services.group_host")
 
 _AFTER_A_FAULT_S = 0.1
+#: While a group has a timer, the host ticks at least this often, to notice when the event loop is late.
+_PULSE_S = 0.1
+#: uvloop runs a timer at once if less than half a millisecond is left, so a shorter wait would spin.
+_SHORTEST_WAIT_S = 0.001
 
 
 class Timers(Protocol):
@@ -51,6 +56,7 @@ class GroupHost:
         level: gives the feature level of the log.
         auditor: notes who defines groups by joining them.
         pacer: the broker's budget for conditions.
+        oldest_arrival: see ``Coordinator.oldest_arrival``.
     """
 
     def __init__(
@@ -65,6 +71,7 @@ class GroupHost:
         auditor: Auditor | None = None,
         pacer: Pacer | None = None,
         request_load: RequestLoad = lambda _chunk, _wake: None,
+        oldest_arrival: Callable[[], float] = lambda: math.inf,
     ) -> None:
         self.pacer = pacer or Pacer()
         self._auditor = auditor or Auditor(bridge)
@@ -75,6 +82,8 @@ class GroupHost:
         #: Services time the idleness of members by these, so that a ``TestBus`` can skip that time.
         self.timers: Timers = self._loop
         self._alarm = Alarm(self._tick)
+        self._tick_at = math.inf
+        self._oldest_arrival = oldest_arrival
         self._waits: set[asyncio.Task[None]] = set()
         #: The error that ended this host, or None while it runs.
         self.ended: HoldfastError | None = None
@@ -236,12 +245,17 @@ class GroupHost:
 
     def _tick_by(self, at: float) -> None:
         if self.ended is None:
+            now = self._loop.time()
+            at = now if at <= now else min(max(at, now + _SHORTEST_WAIT_S), now + _PULSE_S)
+            self._tick_at = min(self._tick_at, at)
             self._alarm.ring_by(at)
 
     def _tick(self) -> None:
         if self.ended is not None:
             return
+        waiting_since, self._tick_at = min(self._tick_at, self._oldest_arrival()), math.inf
         try:
+            self.live.note_delay(self._loop.time() - waiting_since)
             self.look()
             at = self.live.tick()
         except Exception:

@@ -230,6 +230,7 @@ class Node:
             self.auditor,
             self.pacer,
             self.loading.request,
+            self.groups.oldest_arrival,
         )
 
 

@@ -365,6 +365,11 @@ def _groups(meter: Instruments) -> dict[type, Handler]:
         "{rebalance}",
         "Times that partitions were reassigned among members, by group",
     )
+    expelled = meter.create_counter(
+        "holdfast.group.expelled",
+        "{member}",
+        "Members that did not reconnect in time, so that others got their records, by group",
+    )
     skipped = meter.create_counter(
         "holdfast.group.skipped",
         "{record}",
@@ -393,6 +398,7 @@ def _groups(meter: Instruments) -> dict[type, Handler]:
 
     return {
         delivery.GroupRebalanced: on_rebalance,
+        delivery.MembersExpelled: lambda e: expelled.add(e.members, {"group": e.group}),
         delivery.RecordsSkipped: lambda e: skipped.add(e.records, {"group": e.group, "reason": e.reason}),
         delivery.GroupDiverged: lambda e: diverged.add(1, {"group": e.group, "reason": e.reason}),
         delivery.DeliveryPaused: lambda e: pauses.add(1, {"group": e.group, "topic": e.topic}),

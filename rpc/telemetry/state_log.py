@@ -12,7 +12,13 @@ import logging
 from collections.abc import Callable
 
 from holdfast.cluster.configuration import short_id
-from holdfast.cluster.delivery.events import CopiesSkipped, OffsetsTrimmed, RecordsDied, RecordsLost
+from holdfast.cluster.delivery.events import (
+    CopiesSkipped,
+    MembersExpelled,
+    OffsetsTrimmed,
+    RecordsDied,
+    RecordsLost,
+)
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.raft.membership import quorum
 from holdfast.cluster.results import EngineStatus, Progress, Role
@@ -21,6 +27,7 @@ from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.events import DeadLettersTaken, PublishShed
 from holdfast.rpc.settings import MIB, Log
 from holdfast.rpc.telemetry.loss_log import LossLog
+from holdfast.rpc.telemetry.member_log import MemberLog
 from holdfast.rpc.telemetry.overload_log import OverloadLog
 from holdfast.rpc.telemetry.record_log import RecordLog
 from holdfast.storage.port import Usage
@@ -73,6 +80,7 @@ class StateLog:
         self._records = RecordLog(records_per_minute)
         self._overload = OverloadLog()
         self._losses = LossLog()
+        self._members = MemberLog()
         self._changed = asyncio.Event()
         self._unlisten = bridge.listen(lambda _: self._changed.set())
         self._task: asyncio.Task[None] | None = None
@@ -82,7 +90,7 @@ class StateLog:
         self._task = asyncio.create_task(self._run(), name="holdfast-state-log")
 
     def hear(self, event: object) -> None:
-        """Log an event if it is about dead letters, a refused publish, or records that a group never gets."""
+        """Log an event about dead letters, a refused publish, lost records or expelled members."""
         if isinstance(event, RecordsDied):
             self._dead_letters.hear(event, self._clock.monotonic())
             self._records.hear(event, self._clock.monotonic())
@@ -92,6 +100,8 @@ class StateLog:
             self._overload.hear(event, self._clock.monotonic())
         elif isinstance(event, RecordsLost | OffsetsTrimmed | CopiesSkipped):
             self._losses.hear(event, self._clock.monotonic())
+        elif isinstance(event, MembersExpelled):
+            self._members.hear(event)
 
     def look(self) -> None:
         """Log the changes since the last check."""
@@ -115,6 +125,7 @@ class StateLog:
         self._records.look(now)
         self._overload.look(now)
         self._losses.look(now)
+        self._members.look(now)
 
     async def _run(self) -> None:
         try:

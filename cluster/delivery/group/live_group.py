@@ -57,6 +57,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settling.backoff import Backoff
 from holdfast.cluster.delivery.settling.pending import Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.delivery.times import earliest
 from holdfast.cluster.group_definition import Semantics
 from holdfast.errors import HoldfastError, InvalidArgumentError, LimitExceededError
 from holdfast.storage.damage import DamagedRowError
@@ -82,7 +83,8 @@ class LiveGroup:
         self.acks = Acks(state, settling, progress, sending)
         self.look_ahead = LookAhead(state, progress, notifications, sending.skipping)
         self.admission = admission = MemberAdmission(state, progress, notifications, sending, since)
-        self._outcomes, self._backoff = outcomes, backoff = UnknownOutcomes(), Backoff()
+        self._outcomes = outcomes = UnknownOutcomes()
+        backoff = Backoff()
         self.transactions = transactions = Transactions(state, settling, progress, notifications, outcomes)
         self.loading = loading = Loading(
             state, settling, notifications, progress, letters, admission, transactions, outcomes, since
@@ -329,7 +331,8 @@ class LiveGroup:
     def tick(self, now: float) -> None:
         """Run the group's due timers: leases, seats, handovers, retries, limits and proposals."""
         self.admission.tick(now)
-        self.state.rebalance_due |= any(at <= now for at in self.state.rebalance.draining.values())
+        if draining := self.state.rebalance.draining:
+            self.state.rebalance_due |= min(draining.values()) <= self.state.context.patience.heard_until(now)
         self.progress.take_due(now)
         self.sending.limits.advance(now)
         if self.state.definition.fair_by:
@@ -338,14 +341,11 @@ class LiveGroup:
 
     def next_time(self, now: float) -> float | None:
         """Return the time at which ``tick`` next has work, or None."""
-        times = [
+        return earliest(
             self.admission.next_time(),
-            self.state.rebalance.next_time(now),
-            None if self.proposing.blocked else self.settling.due_at,
-            self._backoff.until,
+            self.proposing.next_time(now),
             self.progress.next_due(now),
             self.sending.limits.next_time(),
             self.look_ahead.next_time(now),
             (self.sending.limits.lasts_until() or None) if self.idle else None,
-        ]
-        return min((at for at in times if at is not None), default=None)
+        )

@@ -413,6 +413,10 @@ class LiveGroups:
             for name in readers.get(key, ()):
                 self.groups[name].sending.touch(key)
 
+    def note_delay(self, seconds: float) -> None:
+        """Note that the leader has kept some work waiting, so that it holds that time against no member."""
+        self._context.patience.note_delay(seconds, self._clock())
+
     def end_all(self, error: HoldfastError) -> None:
         """End every stream with this error, when leadership is lost or the broker stops."""
         for group in self.groups.values():
@@ -447,7 +451,10 @@ class LiveGroups:
         group = self.groups.get(name)
         if group is None:
             # `_scan` set this timer for a group with stored members, and none of them has returned to this
-            # leader. Load the group, so that it removes those members.
+            # leader. Load the group, so that it removes those members, unless they may still stand in line.
+            if (at := self._context.patience.for_return(self._since)) > now:
+                self._set(name, at)
+                return
             group = self.groups[name] = LiveGroup(name, self._context, self._since)
             group.changed(0, now)
         group.tick(now)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.names import RECEIVER_PREFIX
 from holdfast.storage.group_members import MemberRow
 from holdfast.v1 import log_pb2
 
@@ -62,6 +63,8 @@ class Members:
         self.seats: dict[str, Seat] = {}
         self._rejoin = rejoin
         self._away: dict[str, Seat] = {}
+        #: This caches ``next_time``. A return can only leave it too early, which costs one needless ``tick``.
+        self._next: float | None = None
 
     def load(self, rows: Iterable[tuple[str, MemberRow]], since: float, *, inherited: bool) -> list[Session]:
         """Load the stored member rows; new seats without a stream count as away since ``since``.
@@ -121,8 +124,16 @@ class Members:
         # A static member keeps its seat after an orderly stop, because it is expected to restart.
         seat.waited, seat.over = orderly, orderly and not seat.fixed
         seat.ghost, seat.leased_until = (None, 0.0) if orderly else (session, session.awaited_until)
-        self._away[member] = seat
+        self._mark_away(seat)
         return not orderly
+
+    def count_overdue(self, now: float) -> int:
+        """Count the members that ``tick`` will expel. Receivers and plain members are not expected back."""
+        return sum(
+            not seat.waited and now >= self._waits(seat)
+            for seat in self._away.values()
+            if seat.grace_ms and not seat.member.startswith(RECEIVER_PREFIX)
+        )
 
     def tick(self, now: float) -> tuple[list[Session], bool]:
         """Expire the rejoin and grace periods of members that are away.
@@ -132,6 +143,7 @@ class Members:
         """
         lost: list[Session] = []
         some = False
+        self._next = None
         for seat in self._away.values():
             if not seat.waited and now >= self._waits(seat):
                 seat.waited = some = True
@@ -146,9 +158,11 @@ class Members:
         """Return when to call ``tick`` next; None if no period is running."""
         if not self._away:
             return None
-        times = [self._ends(seat) for seat in self._away.values() if not seat.over]
-        times += [self._waits(seat) for seat in self._away.values() if not seat.waited]
-        return min(times, default=None)
+        if self._next is None:
+            times = [self._ends(seat) for seat in self._away.values() if not seat.over]
+            times += [self._waits(seat) for seat in self._away.values() if not seat.waited]
+            self._next = min(times, default=None)
+        return self._next
 
     def awaits(self, member: str) -> bool:
         """Tell whether a member is away and may still reclaim its records."""
@@ -222,9 +236,13 @@ class Members:
         self.seats[seat.member] = seat
         seat.session = self.sessions.get(seat.member)
         if seat.session is None:
-            self._away[seat.member] = seat
+            self._mark_away(seat)
         else:
             self._away.pop(seat.member, None)
+
+    def _mark_away(self, seat: Seat) -> None:
+        self._away[seat.member] = seat
+        self._next = None
 
     def _waits(self, seat: Seat) -> float:
         return max(seat.away_since + min(self._rejoin, seat.grace_ms / 1_000), seat.leased_until)

@@ -1,6 +1,6 @@
 """Turns joins, leaves and hand-overs into log entries, one ReshapeOp of a group at a time.
 
-No timer batches them: changes that come while an operation is in flight go with the next one.
+Changes that come while an operation is in flight go with the next one.
 
 A partition that is to move away from a connected member *drains* first: the member is told, is sent no more
 of its records, and finishes those it has. The partition moves when it has no leases left and its owner has

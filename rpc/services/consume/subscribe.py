@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from holdfast.cluster.delivery.events import SessionEnded
 from holdfast.cluster.delivery.group.join.lease_recovery import claimed_keys
-from holdfast.cluster.delivery.membership.hello import check_start
+from holdfast.cluster.delivery.membership.hello import Hello, check_start
 from holdfast.cluster.results import Progress, Role
 from holdfast.errors import (
     DeadlineExceededError,
@@ -136,23 +136,11 @@ class SubscribeService(Service):
             start, max_credits=settings.max_credits, max_topics=settings.max_topics_per_member
         )
         hello = replace(hello, caller=CALLER.get())
-        async with self._bridge.needing_rows(settings.call_timeout):
-            if start.HasField("definition"):
-                await self._node.level.require(start.definition)
-            if start.initial.HasField("cut"):
-                await self._node.level.require(start.initial)
-            # Wait until everything that earlier leaders have committed is visible.
-            await self._bridge.barrier(settings.call_timeout)
-            access = MemberAccess(self._policy, self._store, start.group, start.topics, hello.definition)
-            await access.demand(self._repaired, settings.call_timeout)
-            asked = hello.definition or bus_pb2.GroupDefinition(start=hello.start)
-            check_member_start(self._store, start.group, start.topics, asked)
-            group = self._node.groups.host().live.groups.get(start.group)
-            # While a new leader waits for its members, it grants their claims before it knows the keys.
-            if hello.holding and group is not None and not group.state.gathering:
-                await self._node.loading.look_up(claimed_keys(group.state.partitions, hello.holding))
-            host = self._node.groups.host()
-            self._returning.check(start, self._bridge.progress)
+        access = MemberAccess(self._policy, self._store, start.group, start.topics, hello.definition)
+        with self._node.groups.admitting():
+            async with self._bridge.needing_rows(settings.call_timeout):
+                await self._prepare(start, hello, access)
+        host = self._node.groups.host()
         host.look()
         wake = asyncio.Event()
         session = host.live.join(hello, wake.set, in_turn=True)
@@ -181,6 +169,24 @@ class SubscribeService(Service):
             if self._emit is not None:
                 reason = "" if session.ended is None else session.ended.reason
                 self._emit(SessionEnded(start.group, start.consumer_name, reason))
+
+    async def _prepare(self, start: bus_pb2.SubscribeStart, hello: Hello, access: MemberAccess) -> None:
+        """Check that a stream may join its group, and load what its admission will read."""
+        timeout = self._settings.call_timeout
+        if start.HasField("definition"):
+            await self._node.level.require(start.definition)
+        if start.initial.HasField("cut"):
+            await self._node.level.require(start.initial)
+        # Wait until everything that earlier leaders have committed is visible.
+        await self._bridge.barrier(timeout)
+        await access.demand(self._repaired, timeout)
+        asked = hello.definition or bus_pb2.GroupDefinition(start=hello.start)
+        check_member_start(self._store, start.group, start.topics, asked)
+        group = self._node.groups.host().live.groups.get(start.group)
+        # While a new leader waits for its members, it grants their claims before it knows the keys.
+        if hello.holding and group is not None and not group.state.gathering:
+            await self._node.loading.look_up(claimed_keys(group.state.partitions, hello.holding))
+        self._returning.check(start, self._bridge.progress)
 
     def _on_progress(self, progress: Progress) -> None:
         if self._pipe.active and progress.leader_id is not None:

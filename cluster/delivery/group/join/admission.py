@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from holdfast.cluster.delivery.events import MembersExpelled
 from holdfast.cluster.delivery.group.join import blame, lease_recovery
 from holdfast.cluster.delivery.group.send.sending import Sending
 from holdfast.cluster.delivery.group.shared import messages, recalls
@@ -14,6 +15,7 @@ from holdfast.cluster.delivery.membership.rivals import find_rival
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.lease_ages import Ages
+from holdfast.cluster.delivery.times import earliest
 from holdfast.cluster.state.redeliveries import Cause
 from holdfast.common.offset_runs import count
 from holdfast.errors import FencedError, HoldfastError, LimitExceededError, UnavailableError
@@ -54,6 +56,7 @@ class MemberAdmission:
         self._notifications = notifications
         self._sending = sending
         self._since = since
+        self._patience = state.context.patience
 
     # -- joining ------------------------------------------------------------
 
@@ -71,6 +74,8 @@ class MemberAdmission:
             with state.context.read() as reader:
                 for partition in state.partitions:
                     self._progress.pass_trimmed(reader, partition, now)
+        if session.hello.welcomed and present.awaits(session.member):
+            self._patience.note_return(now - present.seats[session.member].away_since, now)
         earlier, seated = present.arrive(session)
         if earlier is not None and earlier.stored is not None and session.hello.by_calls:
             # This leader has restored the stored lease of a `Receive` call. The new receiver takes it over.
@@ -287,7 +292,10 @@ class MemberAdmission:
     def tick(self, now: float) -> None:
         """Expire the leases and seats whose time is over."""
         state = self.state
-        lost, some = state.members.tick(now)
+        admitted_until = self._patience.admitted_until(now)
+        if expelled := state.members.count_overdue(admitted_until):
+            state.context.report(MembersExpelled(state.name, expelled))
+        lost, some = state.members.tick(admitted_until)
         for session in lost:
             self.lose(session, now)
         state.rebalance_due |= some
@@ -298,7 +306,8 @@ class MemberAdmission:
         """End the leases of silent members, and those older than ``max_lease_ms``."""
         state, definition = self.state, self.state.definition
         timeout, longest = definition.ack_timeout_ms, definition.max_lease_ms
-        for session in self.timeouts.over(now, definition):
+        heard_until = self._patience.heard_until(now)
+        for session in self.timeouts.over(heard_until, definition):
             session.silent = True
             state.keep(session, keeps=False)  # No handover waits for a silent member.
             # If this member holds several records of one key, another member may now handle them again from
@@ -306,23 +315,25 @@ class MemberAdmission:
             flows = (partition.flow for partition in state.partitions)
             if any(isinstance(flow, KeyedFlow) and flow.has_run(session.holder) for flow in flows):
                 session.assignment_due = session.has_lost_run = True
-            blamed = blame.for_loss(state, session, _EXPIRED.format(timeout), silent_at=now)
-            self.take_back(session, now, Cause.SILENCE, blamed, keep=now)
+            blamed = blame.for_loss(state, session, _EXPIRED.format(timeout), silent_at=heard_until)
+            self.take_back(session, now, Cause.SILENCE, blamed, keep=heard_until)
         if longest:
             for session in list(state.members.sessions.values()):
-                through = session.holder.ages.over(now, longest / 1_000)
+                through = session.holder.ages.over(heard_until, longest / 1_000)
                 if through is not None:
                     blamed = blame.for_overrun(state, session, _TOO_LONG.format(longest), through, now)
                     self.take_back(session, now, Cause.MAX_LEASE, blamed, through=through)
 
     def next_time(self) -> float | None:
         """Return the time at which ``tick`` next has work, or None."""
-        times = [self.state.members.next_time(), self.timeouts.next_time()]
-        longest = self.state.definition.max_lease_ms / 1_000
-        if longest:
-            sessions = self.state.members.sessions.values()
-            times += [session.holder.ages.next_over(longest) for session in sessions]
-        return min((at for at in times if at is not None), default=None)
+        state, at = self.state, self.timeouts.next_time()
+        if longest := state.definition.max_lease_ms / 1_000:
+            holders = [session.holder for session in state.members.sessions.values()]
+            at = earliest(at, *[holder.ages.next_over(longest) for holder in holders])
+        if at is not None:
+            at = self._patience.for_message(at)
+        returns_by = state.members.next_time()
+        return at if returns_by is None else earliest(at, self._patience.for_return(returns_by))
 
 
 def _replaced(by: Session) -> FencedError:

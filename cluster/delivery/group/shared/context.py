@@ -11,6 +11,7 @@ from typing import Protocol
 from holdfast.cluster.delivery.group.shared.shared_limits import SharedLimits
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.membership.patience import Patience
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter
@@ -107,6 +108,7 @@ class GroupContext:
         shared_limits: the limits of the groups in memory, by the name of the live group.
         budget: gives the budget for judging records. A broker gives its one budget; the default is a new one
             each time, for callers that have no event loop to share.
+        patience: postpones the deadlines of members while the leader is behind.
     """
 
     settings: DeliverySettings
@@ -125,6 +127,10 @@ class GroupContext:
     shared_limits: dict[str, SharedLimits] = field(default_factory=dict)
     budget: Callable[[], Budget] = Budget
     request_load: RequestLoad = lambda _chunk, _wake: None
+    patience: Patience = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.patience = Patience(self.settings.rejoin)
 
     def next_look(self, now: float, pause: float) -> float:
         """Reserve a group's next time to read ahead: ``pause`` seconds after the last reserved one."""

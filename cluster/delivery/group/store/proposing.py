@@ -26,6 +26,7 @@ from holdfast.cluster.delivery.log.unstored_rows import UnstoredRows
 from holdfast.cluster.delivery.settling.backoff import Backoff
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter, Settling
+from holdfast.cluster.delivery.times import earliest
 from holdfast.cluster.group_definition import Definition, check, starting_at, to_message
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.state.later_fields import check_level
@@ -43,6 +44,10 @@ from holdfast.v1 import bus_pb2, log_pb2
 
 # Users may have configured the logger by this released name.
 logger = logging.getLogger("holdfast.cluster.delivery.group.proposing")
+
+#: A rebalance looks at every member. So the next one waits this many seconds for each ``_REST_MEMBERS``
+#: members, and serves all that have come or gone meanwhile.
+_REST, _REST_MEMBERS = 0.01, 50
 
 
 class Proposing:
@@ -75,6 +80,7 @@ class Proposing:
         self._starts: Lookups[tuple[PartitionKey, Definition], tuple[log_pb2.FlowStart, int]] = Lookups()
         #: These partitions have to move, and their owners have not been asked for them yet.
         self._unasked: list[PartitionKey] = []
+        self._rests_until = 0.0
 
     @property
     def blocked(self) -> bool:
@@ -107,6 +113,7 @@ class Proposing:
                 and state.defined
                 and backoff.until is None
                 and state.rebalance.in_flight is None
+                and now >= self._rests_until
             ):
                 self._rebalance(now)
             due = self._settling.due_at
@@ -116,6 +123,19 @@ class Proposing:
             state.rebalance_due = True
             state.context.damaged(damage)
             self._admission.close(damage)
+
+    def next_time(self, now: float) -> float | None:
+        """Return the time at which ``propose_due`` next has work without an event, or None."""
+        state, at = self._state, self._backoff.until
+        if not self.blocked:
+            at = earliest(at, self._settling.due_at)
+        if state.rebalance_due and self._rests_until > now:
+            at = earliest(at, self._rests_until)
+        if state.rebalance.draining:
+            patience = state.context.patience
+            if (deadline := state.rebalance.next_time(patience.heard_until(now))) is not None:
+                at = earliest(at, patience.for_message(deadline))
+        return at
 
     def _propose(self, kind: Kind, framed: bytes, caller: object = None) -> None:
         self._state.context.propose(framed, Token(self._state, kind, caller))
@@ -187,6 +207,7 @@ class Proposing:
     def _rebalance(self, now: float) -> None:
         state = self._state
         state.rebalance_due = False
+        self._rests_until = now + len(state.members.seats) // _REST_MEMBERS * _REST
         partitions = [(row.id, n) for row in state.topics.values() for n in range(row.partitions)]
         known = state.partitions.by_key
         if state.owned:
@@ -211,7 +232,10 @@ class Proposing:
                 logger.warning("group %r: %s", state.name, missed_in_words(missed))
                 state.warn_members(bus_pb2.Notice(reason="START_REMOVED", text=missed_in_words(missed)))
         met = [topic for topic in state.topics if topic not in state.topics_seen]
-        it = state.rebalance.collect(now, state.generation, known, self._settling.concerns, opens, met)
+        heard_until = state.context.patience.heard_until(now)
+        it = state.rebalance.collect(
+            heard_until, state.generation, known, self._settling.concerns, opens, met
+        )
         if it is not None:
             stored = it.framed if state.unstored is None else state.unstored.opening(it.op)
             self._propose(Kind.RESHAPE, stored)

@@ -1,0 +1,78 @@
+"""Postpones the deadlines of members while their leader is behind.
+
+A member is not absent or silent while the leader has not yet got round to it. The leader cannot see into its
+queues, so it goes by two signs:
+
+* It was late itself, with a timer or with the admission of a stream. Any message may then wait for it.
+* A member has returned late. That member has stood in a line, and others may stand behind it.
+
+Suppose that a member has 1.5 s to return, and that D has died together with the former leader::
+
+    time  event                            D is expelled at
+     0.0  the new leader begins            1.5
+     0.2  A returns, which is not late     1.5
+     1.2  B returns late                   1.7
+     1.6  C returns late                   2.1
+     1.7  C's stream breaks again          2.1
+     1.9  C returns, which is not late     2.1
+
+A return is late after two thirds of the time, and adds only one third. So a member that keeps reconnecting
+cannot keep the wait open.
+"""
+
+from __future__ import annotations
+
+import math
+
+#: No deadline is postponed by more than this many seconds.
+LONGEST = 30.0
+#: A shorter delay of the leader is usual, in seconds.
+_USUAL_DELAY = 0.05
+#: A delay of the leader postpones a deadline by at most this multiple of itself, because a message needs
+#: several rounds of the event loop. A leader that is always a little late thus still notices a death soon.
+_ROUNDS = 10
+
+
+class Patience:
+    """Tells which deadlines have passed, for all groups of a leader.
+
+    Args:
+        rejoin: how long a member may be away without losing its records, in seconds.
+    """
+
+    def __init__(self, rejoin: float) -> None:
+        self._late_return = rejoin * 2 / 3
+        #: A sign that the leader is behind holds for this many seconds.
+        self._span = rejoin / 3
+        self._line_until = self._delayed_until = self._delayed_at = -math.inf
+        self._delay = self._extension = 0.0
+
+    def note_return(self, absence: float, now: float) -> None:
+        """Note that a member has returned in time, after so many seconds."""
+        if absence >= self._late_return:
+            self._line_until = now + self._span
+
+    def note_delay(self, seconds: float, now: float) -> None:
+        """Note that the leader has kept some work waiting for so many seconds."""
+        if seconds > _USUAL_DELAY:
+            # Working off the queue of a long delay takes about as long again, so that delay fades slowly.
+            self._delay = max(seconds, self._delay - (now - self._delayed_at))
+            self._extension = min(_ROUNDS * self._delay, LONGEST)
+            self._delayed_at, self._delayed_until = now, now + self._span
+
+    def heard_until(self, now: float) -> float:
+        """Return the time up to which the deadlines for messages have passed."""
+        return now if now >= self._delayed_until else now - self._extension
+
+    def admitted_until(self, now: float) -> float:
+        """Return the time up to which the deadlines for returns have passed."""
+        heard = self.heard_until(now)
+        return heard if heard >= self._line_until else now - LONGEST
+
+    def for_message(self, deadline: float) -> float:
+        """Return the time at which ``heard_until`` reaches a deadline, unless another sign comes."""
+        return max(deadline, min(self._delayed_until, deadline + self._extension))
+
+    def for_return(self, deadline: float) -> float:
+        """Return the time at which ``admitted_until`` reaches a deadline, unless another sign comes."""
+        return min(self.for_message(max(deadline, self._line_until)), deadline + LONGEST)
