@@ -8,12 +8,11 @@ The group has parts, each of which knows only those before it:
 =================== ===========================================================
 ``state``           holds the definition, partitions, owners and members
 ``settling``        gathers acks and failed attempts into log entries
-``notifications``   builds the control messages for members
+``notifications``   builds the control messages for members; ``turns`` chooses whom to wake
 ``progress``        tracks leases, attempts and due times of records
 ``dead_lettering``  decides which records become dead letters
-``sending``         chooses a member's next delivery; ``turns`` chooses whom to wake,
-                    ``limits`` says how many records a member may have,
-                    and ``skipping`` settles the records that are not to be sent
+``sending``         chooses a member's next delivery; ``limits`` says how many records
+                    a member may have, and ``skipping`` settles the records that are not to be sent
 ``acks``            applies the acks, nacks and lease extensions of members
 ``look_ahead``      finds tenants far behind the backlog of another
 ``admission``       handles joins, departures and lease timeouts

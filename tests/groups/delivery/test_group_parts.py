@@ -112,7 +112,7 @@ class Base:
 
 def test_progress_wakes_members_when_a_retry_is_due() -> None:
     base = Base()
-    base.member("a")
+    base.member("a", base.sending())
     due_us = base.log.stamp_us + 2_000_000
     base.fail_once(due_us)
     assert base.progress.next_due(NOW) == NOW + 2

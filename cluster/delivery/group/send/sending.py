@@ -11,7 +11,6 @@ from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
 from holdfast.cluster.delivery.group.send.limits import GroupLimits
 from holdfast.cluster.delivery.group.send.skipping import Skipping
 from holdfast.cluster.delivery.group.send.spreading import Spreading
-from holdfast.cluster.delivery.group.send.turns import Turns
 from holdfast.cluster.delivery.group.send.workload import Workload, workload_of
 from holdfast.cluster.delivery.group.send.yielding import Yielding
 from holdfast.cluster.delivery.group.shared.notifications import Notifications
@@ -52,14 +51,12 @@ class Sending:
         self._settling = settling
         self._progress = progress
         self._notifications = notifications
-        self.turns = Turns(state)
+        self.turns = notifications.turns
         self.spreading = Spreading()
         self.limits = GroupLimits(state, notifications, self.may_have)
         self.skipping = Skipping(state, settling)
         self._by_holder: dict[Holder, Session] = {}
         self.yielding = Yielding(state, notifications, self._by_holder.values())
-        #: These streams are woken for every new record, instead of taking turns.
-        self._always: dict[Session, None] = {}
         self._flow_events: list[FlowEvent] = []
         #: Each member's at-most-once deliveries that are settled and not yet sent.
         self._settled: dict[Session, list[Fetched]] = {}
@@ -71,14 +68,14 @@ class Sending:
         self._by_holder[session.holder] = session
         self.limits.add(session)
         if not session.in_turn:
-            self._always[session] = None
+            self._notifications.without_turns[session] = None
 
     def remove(self, session: Session) -> None:
         """Stop sending to a stream; its unsent at-most-once deliveries are lost."""
         session.holder.gone = True
         self.search.review(session.holder)
         self._by_holder.pop(session.holder, None)
-        self._always.pop(session, None)
+        self._notifications.without_turns.pop(session, None)
         self.yielding.wake()
         self.spreading.remove(session)
         self.limits.remove(session)
@@ -279,19 +276,11 @@ class Sending:
             partition.flow.touch()
             # Check for a pause here, because a member without credits makes no fetch that would notice it.
             self._notifications.note_pause(partition)
-            if self._state.owned:
-                self._notifications.wake(partition)
-            else:
-                self._state.partitions.mark_busy(partition)
-                self.call()
+            self._notifications.wake_in_turn(partition)
 
     def call(self) -> None:
         """Wake members to fetch from the busy partitions, as many as there is work for."""
-        if self._state.owned:
-            self._notifications.ask(self._state.members.sessions.values())
-        else:
-            self._notifications.ask(self._always)
-            self.turns.call()
+        self._notifications.call()
 
     def settle_first(self, session: Session, fetched: Fetched, now: float) -> None:
         """Settle an at-most-once delivery, then send it; it is lost if the member is gone by then."""

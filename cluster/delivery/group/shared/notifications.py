@@ -9,6 +9,7 @@ from holdfast.cluster.delivery.group.shared import messages, recalls
 from holdfast.cluster.delivery.group.shared.ack_interval import ack_interval_ms
 from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
 from holdfast.cluster.delivery.group.shared.state import GroupState
+from holdfast.cluster.delivery.group.shared.turns import Turns
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
@@ -29,6 +30,9 @@ class Notifications:
         #: This error says why the group's archived records cannot be fetched. The next try clears it.
         self.fetch_error: HoldfastError | None = None
         self._archive_warnings = LogLimit(1)
+        self.turns = Turns(state)
+        #: These streams are woken for every new record, instead of taking turns.
+        self.without_turns: dict[Session, None] = {}
 
     def next_message(self, session: Session, *, confirmations: bool) -> bus_pb2.SubscribeResponse | None:
         """Return the next control message for a member; these go before any delivery.
@@ -216,11 +220,29 @@ class Notifications:
     # -- records ------------------------------------------------------------
 
     def wake(self, partition: GroupPartition | None = None) -> None:
-        """Mark a partition as busy, and wake the members that read it. None means all partitions."""
+        """Mark a partition as busy, and wake all members that read it. None means all partitions."""
         self._state.partitions.mark_busy(partition)
         self.ask(
             self._state.members.sessions.values() if partition is None else self._state.sessions_of(partition)
         )
+
+    def wake_in_turn(self, partition: GroupPartition) -> None:
+        """Mark a partition as busy, and wake as many of its members as there is work for."""
+        self._state.partitions.mark_busy(partition)
+        if self._state.owned:
+            self.ask(self._state.sessions_of(partition))
+        else:
+            self.call()
+
+    def call(self) -> None:
+        """Wake members to fetch from the busy partitions, as many as there is work for."""
+        state = self._state
+        if state.owned:
+            for partition in state.partitions.busy.values():
+                self.ask(state.sessions_of(partition))
+        else:
+            self.ask(self.without_turns)
+            self.turns.call()
 
     def wake_after_fetch(self, missing: Missing, now: float) -> HoldfastError | None:
         """Have what a read lacks loaded, then wake the members. Warn them of a failure, and return it."""

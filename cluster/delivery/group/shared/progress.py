@@ -68,7 +68,7 @@ class FlowProgress:
             unstored.remove(freed)
             if unstored.is_awaited:
                 unstored.is_awaited = False
-                self._notifications.wake(partition)
+                self._notifications.wake_in_turn(partition)
 
         receipt = Receipt(stored)
         self._settling.follow(partition.key, receipt)
@@ -210,6 +210,8 @@ class FlowProgress:
 
     def take_due(self, now: float) -> None:
         """Wake members for the retries that are due, and unpark the records whose time is over."""
+        if not self._dues:
+            return
         stamp_us = self._state.context.stamp_us()
         due: dict[PartitionKey, None] = {}
         while self._dues and self._dues[0][0] <= stamp_us:
@@ -219,7 +221,7 @@ class FlowProgress:
             if partition is not None:
                 for charged in partition.flow.let_go(stamp_us):
                     self.charge(partition, charged, log_pb2.RETRY_CAUSE_LET_GO, now)
-                self._notifications.wake(partition)
+                self._notifications.wake_in_turn(partition)
 
     def next_due(self, now: float) -> float | None:
         """Return when the first retry is due by this node's clock; caching keeps the timer stable."""
