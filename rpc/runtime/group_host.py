@@ -84,6 +84,8 @@ class GroupHost:
         self._alarm = Alarm(self._tick)
         self._tick_at = math.inf
         self._oldest_arrival = oldest_arrival
+        #: If true, a tick runs and has proposed nothing yet.
+        self._begins_tick = False
         self._waits: set[asyncio.Task[None]] = set()
         #: The error that ended this host, or None while it runs.
         self.ended: HoldfastError | None = None
@@ -199,6 +201,10 @@ class GroupHost:
             return  # Another leader runs the group now.
         if token.kind is Kind.DEFINE and self._auditor.writes:
             framed = self._noted(framed, token)
+        if self._begins_tick:
+            # Otherwise the engine would wake at the first proposal, and split the tick into several entries.
+            self._begins_tick = False
+            self._bridge.gather()
         try:
             future = self._bridge.propose(framed, self._settings.call_timeout, self.term)
         except HoldfastError as error:
@@ -254,6 +260,7 @@ class GroupHost:
         if self.ended is not None:
             return
         waiting_since, self._tick_at = min(self._tick_at, self._oldest_arrival()), math.inf
+        self._begins_tick = True
         try:
             self.live.note_delay(self._loop.time() - waiting_since)
             self.look()
@@ -262,6 +269,7 @@ class GroupHost:
             # A bug in one group must not stop the timers of all other groups.
             logger.exception("a timer of a group failed unexpectedly; please report this traceback")
             at = self._loop.time() + _AFTER_A_FAULT_S
+        self._begins_tick = False
         if at is not None:
             self._tick_by(at)
 

@@ -72,7 +72,7 @@ class LiveGroup:
         self.name = name
         self.state = state = GroupState(name, context)
         self.settling = settling = Settling(
-            name, context.limits, settings.settle_delay, settings.commit_delay
+            name, context.limits, settings.settle_delay, settings.commit_delay, context.spacing
         )
         self.notifications = notifications = Notifications(state)
         self.progress = progress = FlowProgress(state, settling, notifications)

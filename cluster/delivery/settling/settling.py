@@ -23,6 +23,7 @@ from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.backoff import FIRST_PAUSE, LONGEST_PAUSE, Backoff
 from holdfast.cluster.delivery.settling.pending import Charge, Portion, Receipt
+from holdfast.cluster.delivery.settling.spacing import FEW_RECORDS, Spacing
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.conditions.budget import UnfinishedError
 from holdfast.errors import HoldfastError, UnknownTopicError
@@ -36,13 +37,6 @@ from holdfast.v1 import log_pb2
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
 
-#: Acks that no caller waits for are stored at intervals of this many times ``settle_delay``, because one log
-#: entry costs three brokers as much as delivering a few hundred records. All groups propose at the same
-#: times, so they share the entry.
-SPACING = 10
-#: While fewer than `FEW_RECORDS` acks are queued, `LONG_SPACING` replaces `SPACING`. A larger number of acks
-#: must not wait that long, because they would show as lag, and a crash would redeliver their records.
-FEW_RECORDS, LONG_SPACING = 256, 50
 
 #: A dead letter whose record is being fetched from the archive is tried again after this many seconds.
 _FETCH_PAUSE = 0.05
@@ -95,9 +89,12 @@ class Settling:
         limits: bounds of one operation.
         delay: how long the oldest change waits for others to share its operation, in seconds.
         short: the delay for changes that a caller waits for. It is capped at ``delay``.
+        spacing: times the acks for which nobody waits. A leader's groups share it.
     """
 
-    def __init__(self, group: str, limits: StateLimits, delay: float, short: float) -> None:
+    def __init__(
+        self, group: str, limits: StateLimits, delay: float, short: float, spacing: Spacing | None = None
+    ) -> None:
         self.in_flight: Settlement | None = None
         #: Describes the latest record on which the filter failed, or None if no failures are to be counted.
         self.filter_failure: log_pb2.FilterFailure | None = None
@@ -119,7 +116,8 @@ class Settling:
         self.waiting_since: float | None = None  # The oldest change was queued at this time.
         self._may_wait = False  # If true, no caller waits for the queued changes.
         self._records = 0  # This many records were settled since the last operation.
-        self._spaced_until = self._long_spaced_until = 0.0
+        self._spacing = spacing or Spacing(delay)
+        self._few_due_at = self._many_due_at = 0.0
         self._backoff = Backoff()
         self._not_before = 0.0
         self._no_room_until = 0.0
@@ -142,11 +140,13 @@ class Settling:
         """Queue ranges of offsets, ``(first, end)``, to be settled.
 
         Args:
-            may_wait: nobody waits until they are durable; see ``SPACING``.
+            may_wait: nobody waits until they are durable; see ``Spacing``.
             records: how many records are settled, including those that only a new floor covers.
         """
         self._records += records
-        self._may_wait = may_wait and (self._may_wait or self.waiting_since is None)
+        if self.waiting_since is None:
+            self._may_wait, self._few_due_at = may_wait, self._spacing.for_few(now)
+        self._may_wait &= may_wait
         portion = self._portion(key, now)
         for chunk, value in bits.chunks_of(ranges).items():
             portion.chunks[chunk] = portion.chunks.get(chunk, 0) | value
@@ -257,7 +257,7 @@ class Settling:
         delay = 0.0 if full else self._queued_delay
         at = max(self.waiting_since + delay, self._not_before)
         if self._may_wait and not full:
-            at = max(at, self._long_spaced_until if self._records < FEW_RECORDS else self._spaced_until)
+            at = max(at, self._few_due_at if self._records < FEW_RECORDS else self._many_due_at)
         if not self._portions and len(self._charges) <= self._held + self._cold:
             at = max(at, self.waiting_since + _FETCH_PAUSE if self._cold else self._no_room_until)
         return at if self._portions else max(at, self._no_charges_until)
@@ -317,8 +317,7 @@ class Settling:
         redeliveries, self.redeliveries = self.redeliveries, Counter()
         self._restart(now)
         self._queued_delay, self._records = self._delay, 0
-        self._spaced_until = _next_multiple(now, SPACING * self._delay)
-        self._long_spaced_until = _next_multiple(now, LONG_SPACING * self._delay)
+        self._many_due_at = self._spacing.note_operation(now)
         if not (portions or charges or redeliveries):
             if not self._cold or len(self._charges) > self._cold:
                 self._not_before = now + FIRST_PAUSE
@@ -502,9 +501,3 @@ def _item(charge: Charge, letter: DeadLetter | None) -> log_pb2.RetryItem:
         width=charge.width,
         is_postponed=charge.is_postponed,
     )
-
-
-def _next_multiple(now: float, period: float) -> float:
-    """Return the first multiple of ``period`` after ``now``, or ``now`` if there is no period."""
-    # The small addend keeps a time that is itself a multiple from being rounded down.
-    return (int(now / period + 1e-6) + 1) * period if period else now

@@ -3,6 +3,7 @@
 import pytest
 
 from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.delivery.settling.spacing import Spacing
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.v1 import bus_pb2, topics_pb2
 from tests.support.live_kit import Client, World, definition
@@ -60,10 +61,37 @@ def test_an_ack_causes_a_fetch_only_if_it_frees_a_record(frees_a_record):
     assert member.world.leader.may_have(member.session) == frees_a_record
 
 
+def groups_of_one_leader(count):
+    spacing = Spacing(0.01)
+    return [Settling(f"g{n}", StateLimits(), 0.01, 0.005, spacing) for n in range(count)]
+
+
+def store(settling, now):
+    settling.collect(now, lambda key: 0, (), lambda charge: None, lambda key, offset: None)
+
+
+def due_after_an_ack(settling, now, records=1, may_wait=True):
+    settling.settle((1, 0), [(0, 1)], now, may_wait=may_wait, records=records)
+    return settling.due_at
+
+
 @pytest.mark.parametrize("last_stored", [100.1, 100.13, 100.18])
-@pytest.mark.parametrize(("records", "due_at"), [(255, 100.5), (256, 100.2)])
-def test_all_groups_store_their_acks_at_the_same_times(last_stored, records, due_at):
-    settling = Settling("g", StateLimits(), 0.01, 0.005)
-    settling.collect(last_stored, lambda key: 0, (), lambda charge: None, lambda key, offset: None)
-    settling.settle((1, 0), [(0, 1)], last_stored, may_wait=True, records=records)
-    assert settling.due_at == pytest.approx(due_at)
+def test_many_acks_are_stored_at_the_next_tick(last_stored):
+    (settling,) = groups_of_one_leader(1)
+    store(settling, last_stored)
+    assert due_after_an_ack(settling, last_stored, records=256) == pytest.approx(100.2)
+
+
+def test_quiet_groups_store_their_acks_at_common_ticks_within_half_a_second():
+    other, *quiet = groups_of_one_leader(101)
+    store(other, 100.0)
+    dues = {100 + n / 250: due_after_an_ack(each, 100 + n / 250) for n, each in enumerate(quiet)}
+    assert len(set(dues.values())) == 5
+    assert max(due - acked for acked, due in dues.items()) < 0.46
+
+
+def test_an_ack_waits_for_no_tick_on_an_idle_leader_or_if_its_member_waits():
+    other, awaited, later = groups_of_one_leader(3)
+    store(other, 100.0)
+    assert due_after_an_ack(awaited, 100.1, may_wait=False) == pytest.approx(100.11)
+    assert due_after_an_ack(later, 100.5) == pytest.approx(100.51)

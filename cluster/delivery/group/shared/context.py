@@ -15,6 +15,7 @@ from holdfast.cluster.delivery.membership.patience import Patience
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter
+from holdfast.cluster.delivery.settling.spacing import Spacing
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.ports import EventSink
@@ -109,6 +110,7 @@ class GroupContext:
         budget: gives the budget for judging records. A broker gives its one budget; the default is a new one
             each time, for callers that have no event loop to share.
         patience: postpones the deadlines of members while the leader is behind.
+        spacing: lets the acks of many groups share a log entry.
     """
 
     settings: DeliverySettings
@@ -128,9 +130,11 @@ class GroupContext:
     budget: Callable[[], Budget] = Budget
     request_load: RequestLoad = lambda _chunk, _wake: None
     patience: Patience = field(init=False)
+    spacing: Spacing = field(init=False)
 
     def __post_init__(self) -> None:
         self.patience = Patience(self.settings.rejoin)
+        self.spacing = Spacing(self.settings.settle_delay)
 
     def next_look(self, now: float, pause: float) -> float:
         """Reserve a group's next time to read ahead: ``pause`` seconds after the last reserved one."""
