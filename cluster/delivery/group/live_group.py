@@ -205,7 +205,7 @@ class LiveGroup:
         session.holder.credits += records
         if taken:
             session.holder.note_taken()
-        session.notify()
+        self.sending.wake(session)
 
     def grant(self, session: Session, records: int, now: float) -> None:
         """Set a member's credits, replacing those it had."""
@@ -270,6 +270,11 @@ class LiveGroup:
             self.sending.spreading.note_settle(session, held, now, has_nacks=bool(message.nacks))
         finally:
             self.proposing.propose_due(now)
+
+    def answer_probe(self, session: Session, number: int, now: float) -> None:
+        """Renew a member's leases, and confirm that to the member."""
+        self.hear(session, now)
+        session.answer_probe(number)
 
     def flush_acks(self, now: float) -> None:
         """Propose the queued acks and nacks as soon as the group may propose."""

@@ -144,6 +144,9 @@ class LiveGroups:
             InvalidArgumentError: the message is malformed.
         """
         group, now = self._of[session], self._clock()
+        if _is_probe(message):
+            group.answer_probe(session, message.number, now)
+            return
         try:
             group.settle(session, message, now)
         finally:
@@ -534,3 +537,9 @@ class LiveGroups:
             heappush(self._wheel, (at, name))
         if first is None or at < first:
             self._alarm(at)
+
+
+def _is_probe(message: bus_pb2.Settle) -> bool:
+    """Tell whether a Settle asks only for an answer, and so changes nothing that a timer depends on."""
+    has_work = message.acks or message.nacks or message.extensions or message.reconnects
+    return not has_work and message.may_wait and message.number > 0

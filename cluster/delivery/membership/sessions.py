@@ -49,6 +49,9 @@ class Session:
         committed: the committed offsets that the member has yet to be sent.
         reported_pauses: the paused partitions and their reasons, as last sent to the member.
         confirmed: the numbers of durable Settles without refusals that the member has yet to be sent.
+        sends_probes: the member has sent a probe on this stream, and so will send one every few seconds.
+        may_wait: the member's last Settle allows its confirmations to wait for another message.
+        is_probing: ``confirmed`` holds the answer to a probe.
         offer: the last offer of a named replay that was sent, if any.
         stored: a receiver's latest lease, if its member row stores that.
         ended: the error with which the stream must end, if any.
@@ -90,6 +93,7 @@ class Session:
         self.committed: dict[PartitionKey, int] = {}
         self.reported_pauses: dict[PartitionKey, Pause] = {}
         self.confirmed: list[int] = []
+        self.sends_probes = self.may_wait = self.is_probing = False
         self.offer: bus_pb2.ReplayOffer | None = None
         self.stored: log_pb2.StoredLease | None = None
         self.ended: HoldfastError | None = None
@@ -113,9 +117,10 @@ class Session:
         return len(self._outgoing) + len(self.confirmed) >= MAX_WAITING
 
     @property
-    def has_confirmations(self) -> bool:
-        """Tell whether confirmations or committed offsets are queued, which a delivery may carry."""
-        return bool(self.confirmed or self.committed)
+    def is_patient(self) -> bool:
+        """Tell whether confirmations wait for the next message, at the latest the answer to a probe."""
+        is_urgent = self.is_probing or self.leaving or self.assignment_due or self._outgoing
+        return self.may_wait and not is_urgent and len(self.confirmed) < MAX_WAITING // 2
 
     def send(self, **kind: Any) -> None:
         """Queue a message, by the name it has in SubscribeResponse."""
@@ -128,6 +133,13 @@ class Session:
 
     def confirm(self, number: int) -> None:
         """Queue the confirmation that a whole Settle is durable."""
+        self.confirmed.append(number)
+        if not self.is_patient:
+            self.notify()
+
+    def answer_probe(self, number: int) -> None:
+        """Queue the answer to a probe, which takes all waiting confirmations along."""
+        self.sends_probes = self.is_probing = True
         self.confirmed.append(number)
         self.notify()
 

@@ -196,6 +196,8 @@ class MemberSession:
         while True:
             self._wake.clear()
             if session.ended is not None:
+                if (last := self._held_confirmations()) is not None:
+                    yield last
                 raise session.ended
             # An at-most-once group settles records before it sends them. Hold back confirmations until those
             # records are sent, because a stopping member takes a confirmation to mean that none will follow.
@@ -218,7 +220,7 @@ class MemberSession:
                     return
             if message is None and self._loop.time() - sent_at >= self._heartbeat_s:
                 sent_at = self._loop.time()
-                message = heartbeat_response() if self._dialect is None else None
+                message = (self._held_confirmations() or heartbeat_response()) if self._dialect is None else None
             if message is not None:
                 sent_at = self._loop.time()
                 self._live.pass_on(session)
@@ -226,6 +228,12 @@ class MemberSession:
                     yield message
             elif session.ended is None:
                 await self._wait(sent_at + self._heartbeat_s)
+
+    def _held_confirmations(self) -> bytes | None:
+        """Return the confirmations that wait for another message, because none has come or will come."""
+        session = self._session
+        is_held = session.may_wait and (session.confirmed or session.committed)
+        return self._next_control(confirmations=True) if is_held else None
 
     async def _let_others_run(self, empty: Fetched) -> None:
         """Yield after an unfinished fetch, or queue for filter budget without blocking heartbeats."""
@@ -261,9 +269,11 @@ class MemberSession:
     def _confirmations_due(self) -> bool:
         """Tell whether to send confirmations now, because no delivery is expected to carry them soon."""
         session = self._session
-        if not session.has_confirmations:
+        if not (session.confirmed or session.committed) or session.is_patient:
             self._confirmations_at = None
             return False
+        if session.may_wait:
+            return True  # These confirmations have waited already.
         now = self._loop.time()
         is_awaited = session.confirmed or not session.holder.share.is_handler
         at = now + (self._settings.confirmation_delay if is_awaited else _COMMITTED_DELAY_S)

@@ -255,13 +255,14 @@ def test_ack_confirmations_are_piggybacked_on_the_next_delivery() -> None:
     numbers = {a.ack(A), a.ack(B)}
     world.advance(0.005, running=False)
     world.step()
-    assert a.session.has_confirmations
+    assert a.session.confirmed
+    assert a.session.committed
     assert world.leader.next_message(a.session, confirmations=False) is None
     delivery = bus_pb2.Delivery()
     world.leader.attach_confirmations(a.session, delivery)
     assert {delivery.settled.number, *delivery.settled.also} == numbers
     assert [(part.partition, part.offset) for part in delivery.committed.offsets] == [(0, 2)]
-    assert not a.session.has_confirmations
+    assert not (a.session.confirmed or a.session.committed)
     assert world.leader.next_message(a.session) is None
 
 
@@ -1550,11 +1551,13 @@ def test_only_acks_by_key_wait_for_the_next_delivery(ordering: int) -> None:
     world, a = one(ordering)
     sends_first = world.group.sending.sends_first
     a.session.holder.credits = 0
-    assert sends_first(a.session, bus_pb2.Settle(credits=1)) == (ordering == KEY)
-    assert not sends_first(a.session, bus_pb2.Settle(credits=1, nacks=[bus_pb2.Nack()]))
-    assert not sends_first(a.session, bus_pb2.Settle())
+    acks = bus_pb2.Settle(credits=1, acks=[bus_pb2.OffsetRuns()])
+    assert sends_first(a.session, acks) == (ordering == KEY)
+    assert not sends_first(a.session, bus_pb2.Settle(credits=1, acks=acks.acks, nacks=[bus_pb2.Nack()]))
+    assert not sends_first(a.session, bus_pb2.Settle(acks=acks.acks))
+    assert not sends_first(a.session, bus_pb2.Settle(credits=1))
     a.session.holder.credits = 1
-    assert not sends_first(a.session, bus_pb2.Settle(credits=1)), "it waits for the keys that its acks free"
+    assert not sends_first(a.session, acks), "it waits for the keys that its acks free"
 
 
 def test_acks_are_not_delayed_in_a_topic_with_a_backlog_limit() -> None:

@@ -157,6 +157,8 @@ class MemberAdmission:
         elif state.members.seats[session.member].away_since <= self._since:
             claimed = sum(count(held.ranges) for held in session.hello.holding)
             again = max(session.hello.unsettled, claimed) - session.holder.in_flight
+            if is_waited_for:  # The member has settled these claims itself, and lacked only the confirmation.
+                again -= lease_recovery.count_settled(state.partitions, session.hello.holding)
             self._progress.count_returned(Cause.LEADER_CHANGE, again, now)
         with state.context.read() as reader:
             missed = self._progress.warn_of_missed(reader)

@@ -21,7 +21,7 @@ from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
-from holdfast.common.offset_runs import Range
+from holdfast.common.offset_runs import Range, count
 from holdfast.storage import archive, rewrites
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
@@ -93,6 +93,16 @@ def resume(
                     if is_gathering:
                         raise
     return kept
+
+
+def count_settled(partitions: GroupPartitions, holding: Iterable[Held]) -> int:
+    """Count the claimed records that the group has settled."""
+    return sum(
+        end - first - count(partition.flow.window.open_ranges(first, end))
+        for held in holding
+        if (partition := partitions.named(held.topic, held.partition))
+        for first, end in held.ranges
+    )
 
 
 def claimed_keys(partitions: GroupPartitions, holding: Iterable[Held]) -> Callable[[Reader], None]:

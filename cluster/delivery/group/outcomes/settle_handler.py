@@ -76,6 +76,14 @@ class Acks:
             InvalidArgumentError: the message is malformed.
         """
         handler, held = self.handler(session, now), session.holder.in_flight
+        # Only handlers are known to watch for no confirmation unless they say so. With other semantics they
+        # do, for example while an at-most-once member stops.
+        session.may_wait = (
+            message.may_wait
+            and session.sends_probes
+            and session.holder.share.is_handler
+            and self._state.definition.semantics == Semantics.AT_LEAST_ONCE
+        )
         try:
             handler.take(message)
         finally:
@@ -98,7 +106,7 @@ class Acks:
                 # Wake a member for the freed records. ``FlowProgress.lease_ended`` has already marked their
                 # partitions as busy.
                 self._sending.call()
-            session.notify()
+            self._sending.wake(session)
 
     def _count_returned(self, session: Session, lease: int, tally: Tally, records: int, now: float) -> None:
         if tally.charged:

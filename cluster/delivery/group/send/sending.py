@@ -260,7 +260,7 @@ class Sending:
         definition = self._state.definition
         if definition.ordering != Ordering.KEY or definition.fair_by or session.ended is not None:
             return False
-        return message.credits > 0 and not message.nacks and not session.holder.credits
+        return message.credits > 0 and not (message.nacks or session.holder.credits) and bool(message.acks)
 
     def owes(self, session: Session) -> bool:
         """Tell whether an at-most-once delivery is settled for a member, and still to be sent."""
@@ -277,6 +277,11 @@ class Sending:
             # Check for a pause here, because a member without credits makes no fetch that would notice it.
             self._notifications.note_pause(partition)
             self._notifications.wake_in_turn(partition)
+
+    def wake(self, session: Session) -> None:
+        """Wake a member's stream after its acks or credits, unless that stream would find nothing to send."""
+        if self._state.partitions.busy or not session.is_patient:
+            session.notify()
 
     def call(self) -> None:
         """Wake members to fetch from the busy partitions, as many as there is work for."""

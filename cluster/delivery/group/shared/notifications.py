@@ -40,6 +40,9 @@ class Notifications:
         Args:
             confirmations: include confirmed acks and committed offsets, because no delivery will carry them.
         """
+        if confirmations and session.may_wait and (session.committed or session.confirmed):
+            # These have waited for the next message, and must not be overtaken by it.
+            return self._confirmations(session)
         response = session.take()
         if response is not None:
             return response
@@ -52,16 +55,20 @@ class Notifications:
         if session.hello.takes_replays and session.welcomed and session.offer is not self._state.offer:
             session.offer = self._state.offer
             return bus_pb2.SubscribeResponse(replay=session.offer)
-        if confirmations and session.committed and session.confirmed and session.holder.share.is_handler:
+        return self._confirmations(session) if confirmations else None
+
+    def _confirmations(self, session: Session) -> bus_pb2.SubscribeResponse | None:
+        """Return the next message with a member's committed offsets or confirmed acks, if it has any."""
+        if session.committed and session.confirmed and session.holder.share.is_handler:
             # An empty delivery carries committed offsets and confirmations in one message. Only handlers are
             # known to accept an empty delivery.
             message = bus_pb2.SubscribeResponse()
             self.attach_confirmations(session, message.delivery)
             return message
         # Send committed offsets first, so that a member knows them by the time its confirmation arrives.
-        if confirmations and session.committed:
+        if session.committed:
             return bus_pb2.SubscribeResponse(committed=self._committed(session))
-        if confirmations and session.confirmed:
+        if session.confirmed:
             return bus_pb2.SubscribeResponse(settled=_confirmed(session))
         return None
 
@@ -173,7 +180,8 @@ class Notifications:
         durable = partition.flow.durable
         for session in self._state.sessions_of(partition) if self._state.owned else list(partition.settlers):
             session.committed[partition.key] = durable
-            session.notify()
+            if not session.is_patient:
+                session.notify()
         partition.settlers = {session: end for session, end in partition.settlers.items() if end > durable}
 
     def notify_disk_space(self, partition: GroupPartition) -> None:
@@ -275,4 +283,5 @@ def _pause_of(partition: GroupPartition) -> Pause | None:
 
 def _confirmed(session: Session) -> bus_pb2.Settled:
     (number, *also), session.confirmed = session.confirmed, []
+    session.is_probing = False
     return bus_pb2.Settled(number=number, also=also)
