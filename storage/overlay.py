@@ -83,9 +83,13 @@ class Overlay:
 
     def keys(self, table: Table, start: bytes, stop: bytes | None) -> list[bytes]:
         """List in order the keys with ``start <= key < stop`` that any version has changed."""
-        keys = self._keys[table].copy()  # Copy atomically, because the writer may insert keys.
-        low = bisect_left(keys, start)
-        return keys[low:] if stop is None else keys[low : bisect_left(keys, stop)]
+        keys = self._keys[table]
+        while True:
+            count = len(keys)
+            found = keys[bisect_left(keys, start) : count if stop is None else bisect_left(keys, stop)]
+            # The writer only inserts keys, so an equal length proves that no position has shifted meanwhile.
+            if len(keys) == count:
+                return found
 
 
 class OverlaidView(Reader):
@@ -172,6 +176,8 @@ class OverlaidView(Reader):
                 yield key, found
 
     def floor(self, table: Table, key: bytes) -> tuple[bytes, bytes] | None:
+        if isinstance(exact := self._overlay.get(table, key, self._version), bytes):
+            return key, exact  # A reader of new records asks for the key of a row that was just written.
         changed = self._changed(table, b"", key + b"\x00", reverse=True)
         above = next(((at, found) for at, found in changed if found is not None), None)
         below = self._base.floor(table, key)

@@ -44,6 +44,15 @@ PATIENCE_S = 5.0
 _SILENCE_S = 60.0
 #: One log line names at most this many dead letters.
 _NAMED = 10
+_LOGGED = (
+    RecordsDied,
+    DeadLettersTaken,
+    PublishShed,
+    MembersExpelled,
+    RecordsLost,
+    OffsetsTrimmed,
+    CopiesSkipped,
+)
 _NO_MEMBER = (
     "this broker is not a member of a cluster yet; add it there with `holdfast cluster add`. If it was a "
     "member before, check that its volume is mounted, and see `holdfast cluster status`"
@@ -91,6 +100,8 @@ class StateLog:
 
     def hear(self, event: object) -> None:
         """Log an event about dead letters, a refused publish, lost records or expelled members."""
+        if not isinstance(event, _LOGGED):
+            return  # Each delivery and each ack is an event, so these must cost only one check.
         if isinstance(event, RecordsDied):
             self._dead_letters.hear(event, self._clock.monotonic())
             self._records.hear(event, self._clock.monotonic())
@@ -98,10 +109,10 @@ class StateLog:
             self._records.hear(event, self._clock.monotonic())
         elif isinstance(event, PublishShed):
             self._overload.hear(event, self._clock.monotonic())
-        elif isinstance(event, RecordsLost | OffsetsTrimmed | CopiesSkipped):
-            self._losses.hear(event, self._clock.monotonic())
         elif isinstance(event, MembersExpelled):
             self._members.hear(event)
+        else:
+            self._losses.hear(event, self._clock.monotonic())
 
     def look(self) -> None:
         """Log the changes since the last check."""

@@ -56,5 +56,5 @@ async def test_subscribe_reports_any_row_that_keeps_a_member_out(leader, monkeyp
     monkeypatch.setattr(subscribe, "check_member_start", read_damaged)
     start = bus_pb2.SubscribeStart(group="g", topics=["t"])
     with pytest.raises(DamagedRowError):
-        await anext(subscribe.SubscribeService(node)._lead(start, None, None))
+        await subscribe.SubscribeService(node)._lead(start, None, None).__aenter__()
     assert reported == [DAMAGE]

@@ -66,8 +66,10 @@ class Fetched:
     @property
     def follows_loss(self) -> bool:
         """Tell whether some of the records may have been with a member that died or fell silent."""
-        whole = any(slices[0].first < flow.lost_below for flow, slices in self.whole)
-        return whole or any(it.offsets[0] < it.flow.lost_below for it in self.sparse)
+        for flow, slices in self.whole:
+            if slices[0].first < flow.lost_below:
+                return True
+        return bool(self.sparse) and any(it.offsets[0] < it.flow.lost_below for it in self.sparse)
 
     @property
     def flows(self) -> list[Flow]:
@@ -77,8 +79,9 @@ class Fetched:
 
     def add_whole(self, flow: Flow, slices: list[Slice]) -> None:
         self.whole.append((flow, slices))
-        self.records += sum(it.records for it in slices)
-        self.bytes += sum(len(it.data) for it in slices)
+        for it in slices:
+            self.records += it.records
+            self.bytes += len(it.data)
 
     def add_sparse(self, picked: Picked) -> None:
         self.sparse.append(picked)

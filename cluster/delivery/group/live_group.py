@@ -108,15 +108,11 @@ class LiveGroup:
     def idle(self) -> bool:
         """Tell whether the group has no members and no work under way, so that it may be dropped."""
         state = self.state
+        if not state.members.empty:
+            return False
         settled = self.settling.idle and state.rebalance.in_flight is None
         under_way = self.proposing.defining or self._outcomes.fencing or self.waits_for_rows
-        return (
-            state.members.empty
-            and not self.admission.queue.waiting
-            and settled
-            and not under_way
-            and not self.transactions
-        )
+        return settled and not (self.admission.queue.waiting or under_way or self.transactions)
 
     @property
     def waits_for_rows(self) -> bool:
@@ -181,9 +177,7 @@ class LiveGroup:
     def hear(self, session: Session, now: float) -> None:
         """Renew a member's leases; every message counts as a heartbeat."""
         session.renewed = now
-        self.sending.yielding.wake()
-        self.sending.spreading.note_free_slots(session)
-        self.sending.limits.note_free_slots(session)
+        self.sending.note_free_slots(session)
         if session.silent:
             session.silent = False
             self.state.keep(session, keeps=session.hello.lets_go)
@@ -345,11 +339,12 @@ class LiveGroup:
 
     def next_time(self, now: float) -> float | None:
         """Return the time at which ``tick`` next has work, or None."""
+        state, limits = self.state, self.sending.limits
         return earliest(
             self.admission.next_time(),
             self.proposing.next_time(now),
             self.progress.next_due(now),
-            self.sending.limits.next_time(),
-            self.look_ahead.next_time(now),
-            (self.sending.limits.lasts_until() or None) if self.idle else None,
+            limits.next_time(),
+            self.look_ahead.next_time(now) if state.definition.fair_by else None,
+            (limits.lasts_until() or None) if not state.members.sessions and self.idle else None,
         )

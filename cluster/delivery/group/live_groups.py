@@ -302,7 +302,7 @@ class LiveGroups:
     def owes(self, session: Session) -> bool:
         """Tell whether an at-most-once delivery is settled and still to be sent, which needs no credits."""
         group = self._of.get(session)
-        return group is not None and group.sending.owes(session)
+        return group is not None and session in group.sending.owed
 
     def alias_of(self, session: Session, key: PartitionKey) -> int:
         """Return the alias by which a member knows a partition, or 0 if the group no longer reads it."""

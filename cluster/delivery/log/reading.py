@@ -107,7 +107,7 @@ def read_step(
     if offset >= limit or offset < state.start_offset:
         return step
     expected, reader = offset, fetching_within(reader, window)
-    rows = partitions.index_scan(reader, ref.topic_id, ref.partition, offset)
+    rows = partitions.index_scan(reader, ref.topic_id, ref.partition, offset, needed_below=limit)
     while expected < limit and (row := _next_row(rows, step)) is not None:
         if row.base_offset > expected:
             break  # The index has a gap, which the code below reports.

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from operator import itemgetter
 
 _MAX_PERIODS = 48
 _RESOLUTION_S = 1.0
 _LONG_CALL_S = 30.0
+_FIRST_LEASE = itemgetter(0)
 
 
 class HandoutTimes:
@@ -43,5 +45,5 @@ class HandoutTimes:
     def of(self, lease: int) -> float | None:
         """Return about when a lease began; None if it is older than the stream. Safe from any thread."""
         periods = self._periods.copy()
-        at = bisect_right(periods, lease, key=lambda period: period[0])
+        at = bisect_right(periods, lease, key=_FIRST_LEASE)
         return periods[at - 1][1] if at else None

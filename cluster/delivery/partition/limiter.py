@@ -68,11 +68,13 @@ class Limiter:
         now: monotonic seconds, see ``advance``.
         concurrency: how many records an account may have leased at once, or 0 for no limit.
         held: the leased records of each account.
+        was_on: the limit is on, or has been, so that claimants may wait.
     """
 
     def __init__(self) -> None:
         self.now = 0.0
         self.rate, self.concurrency, self.is_on = NO_RATE, 0, False
+        self.was_on = False
         self.held: dict[int, int] = {}
         self._history = RateHistory()
         self._waiting: dict[int, dict[Claimant, None]] = {}
@@ -90,6 +92,7 @@ class Limiter:
         if (rate, concurrency) != (self.rate, self.concurrency):
             self._history.change(self.rate, rate, self.now)
             self.rate, self.concurrency, self.is_on = rate, concurrency, bool(rate.interval or concurrency)
+            self.was_on |= self.is_on
             self._check_all()
 
     def advance(self, now: float) -> None:

@@ -146,10 +146,11 @@ class OrderedFlow(RunFlow):
 
     def current_pause(self) -> Pause | None:
         """Return why delivery is paused, or None; a parked record at the cursor pauses it too."""
-        offset = self.window.next_open(self.cursor)
-        row = self.retrying.get(offset)
-        if row is not None and row.parked and self.leases.at(offset) is None:
-            return Pause(PauseReason.PARKED, offset)
+        if len(self.retrying):
+            offset = self.window.next_open(self.cursor)
+            row = self.retrying.get(offset)
+            if row is not None and row.parked and self.leases.at(offset) is None:
+                return Pause(PauseReason.PARKED, offset)
         return super().current_pause()
 
     def suspected(self, holder: Holder) -> list[Lease]:

@@ -50,7 +50,9 @@ class UnstoredAcks:
         for queue_id in ack.queue_ids:
             if latest.get(queue_id) is ack:
                 del latest[queue_id]
-        self._acks -= {ack.holder: 1}
+        self._acks[ack.holder] -= 1
+        if not self._acks[ack.holder]:
+            del self._acks[ack.holder]
 
     def may_block(self, holder: Holder) -> bool:
         """Tell whether any queue may be kept from a holder. A member that works alone never waits."""

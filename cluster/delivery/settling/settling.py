@@ -74,7 +74,7 @@ class Settlement:
     charges: list[Charge]
     began: float  # The oldest change was queued at this time.
     has_letters: bool  # The operation contains dead letters.
-    redeliveries: Counter[str]
+    redeliveries: dict[str, int]
 
     def concerns(self, key: PartitionKey) -> bool:
         """Tell whether the operation changes a partition."""
@@ -175,7 +175,8 @@ class Settling:
 
     def floor(self, key: PartitionKey, floor: int, now: float) -> None:
         """Queue a new floor, which settles every offset below it."""
-        self._portion(key, now).merge(Portion(floor))
+        portion = self._portion(key, now)
+        portion.floor = max(portion.floor or 0, floor)
 
     def lost(self, key: PartitionKey, lost: tuple[int, ...], now: float) -> None:
         """Queue the ranges of records with which members have died or fallen silent."""
@@ -314,7 +315,8 @@ class Settling:
         began = now if self.waiting_since is None else self.waiting_since
         charges = self._take_charges(skip, make_letter, now)
         portions = self._take_portions(skip, len({charge.key for charge, _ in charges}))
-        redeliveries, self.redeliveries = self.redeliveries, Counter()
+        redeliveries = dict(self.redeliveries)
+        self.redeliveries.clear()
         self._restart(now)
         self._queued_delay, self._records = self._delay, 0
         self._many_due_at = self._spacing.note_operation(now)
@@ -435,7 +437,7 @@ class Settling:
             no_room: the disks are full. The dead letters wait, or else the charges, while acks continue.
         """
         it = self._end()
-        self.redeliveries += it.redeliveries
+        self.redeliveries.update(it.redeliveries)
         self._want_again(it.portions, it.charges, it.began)
         until = self._backoff.begin(now)
         if no_room and it.has_letters:

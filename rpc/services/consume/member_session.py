@@ -38,6 +38,8 @@ _CLOGGED_S = 0.01
 #: After a handler's transaction, the new committed offsets wait up to this long to be sent together with the
 #: next delivery. The delay is harmless, because no handler waits for these offsets.
 _COMMITTED_DELAY_S = 0.1
+#: A message of at most this size, such as a confirmation, takes less memory than counting it in ``Egress``.
+_UNCOUNTED_BYTES = 128
 
 
 class MemberSession:
@@ -119,11 +121,12 @@ class MemberSession:
                         self._take(bus_pb2.SubscribeRequest(settle=settle))
                         await asyncio.sleep(0)
                         await self._until_read()
-                elif kind == "settle" and self._live.sends_first(session, request.settle):
+                elif request.settle.credits and self._live.sends_first(session, request.settle):
                     await self._send_then_settle(request)
                 else:
                     self._take(request)
-                await self._until_read()
+                if session.clogged:
+                    await self._until_read()
         except HoldfastError as error:
             self.garbage = True
             session.end(error)
@@ -201,10 +204,9 @@ class MemberSession:
                 raise session.ended
             # An at-most-once group settles records before it sends them. Hold back confirmations until those
             # records are sent, because a stopping member takes a confirmation to mean that none will follow.
-            message = self._next_control(
-                confirmations=self._confirmations_due() and not self._live.owes(session)
-            )
-            if message is None and self._asks:
+            is_owed = self._live.owes(session)
+            message = self._next_control(confirmations=self._confirmations_due() and not is_owed)
+            if message is None and (is_owed or self._asks):
                 if self._egress.full:
                     self._live.pass_on(session)
                     await self._egress.turn()
@@ -220,12 +222,16 @@ class MemberSession:
                     return
             if message is None and self._loop.time() - sent_at >= self._heartbeat_s:
                 sent_at = self._loop.time()
-                message = (self._held_confirmations() or heartbeat_response()) if self._dialect is None else None
+                if self._dialect is None:
+                    message = self._held_confirmations() or heartbeat_response()
             if message is not None:
                 sent_at = self._loop.time()
                 self._live.pass_on(session)
-                with self._egress.sending(len(message)):
+                if len(message) <= _UNCOUNTED_BYTES:
                     yield message
+                else:
+                    with self._egress.sending(len(message)):
+                        yield message
             elif session.ended is None:
                 await self._wait(sent_at + self._heartbeat_s)
 
@@ -244,12 +250,11 @@ class MemberSession:
 
     @property
     def _asks(self) -> bool:
-        """Tell whether to fetch: the member may get new records, or an at-most-once delivery is ready."""
+        """Tell whether a fetch may find new records for the member."""
         session = self._session
-        takes = (
-            session.accepts_records and session.holder.takes and not self._host.pacer.is_queued(self._wake)
-        )
-        return (takes and self._live.may_have(session)) or self._live.owes(session)
+        if not self._live.may_have(session):
+            return False
+        return session.accepts_records and session.holder.takes and not self._host.pacer.is_queued(self._wake)
 
     async def _wait(self, until: float) -> None:
         linger = self._session.holder.linger_until
@@ -294,7 +299,8 @@ class MemberSession:
     def _next_response(self, *, confirmations: bool) -> bus_pb2.SubscribeResponse | None:
         """Return the group's next control message for the member, in the client's protocol."""
         while (response := self._live.next_message(self._session, confirmations=confirmations)) is not None:
-            self._count_refused(response)
+            if response.settled.refusals or response.HasField("ack_refused"):
+                self._count_refused(response)
             if self._dialect is None:
                 return response
             try:

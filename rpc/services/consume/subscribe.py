@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, asynccontextmanager
 from functools import partial
 
 import grpc
@@ -40,6 +40,8 @@ from holdfast.rpc.services.consume.cuts import check_member_start
 from holdfast.rpc.services.consume.member_session import MemberSession, check_size
 from holdfast.rpc.services.consume.subscribe_pipe import LeaderPipe
 from holdfast.v1 import bus_pb2
+
+_Messages = AsyncGenerator[bytes, None]
 
 
 class SubscribeService(Service):
@@ -77,7 +79,7 @@ class SubscribeService(Service):
         self._sessions += 1
         message = b""
         try:
-            async with aclosing(self._serve(requests, context)) as messages:
+            async with self._open(requests, context) as messages:
                 async for message in messages:
                     yield message
         except grpc.aio.AbortError:
@@ -91,7 +93,9 @@ class SubscribeService(Service):
         finally:
             self._sessions -= 1
 
-    async def _serve(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
+    @asynccontextmanager
+    async def _open(self, requests: AsyncIterator[bytes], context: Context) -> AsyncIterator[_Messages]:
+        """Yield a stream's responses as one iterator, because each further generator slows every message."""
         first = await self._first(requests)
         check_size(first, self._settings)
         start = _parse_start(first)
@@ -100,13 +104,13 @@ class SubscribeService(Service):
         note_address(context, self._node.settings.tls)
         egress = self._egress.stream(context.peer())
         if self._bridge.progress.role is Role.LEADER:
-            answers = self._lead(start, requests, egress)
+            async with self._lead(start, requests, egress) as messages:
+                yield messages
         else:
             forwarded = any(key == FORWARDED for key, _ in context.invocation_metadata() or ())
             answers = self._pipe.run(self._leader_address(forwarded), first, requests, egress)
-        async with aclosing(answers) as messages:
-            async for message in messages:
-                yield message
+            async with aclosing(answers) as messages:
+                yield messages
 
     async def _first(self, requests: AsyncIterator[bytes]) -> bytes:
         try:
@@ -128,9 +132,11 @@ class SubscribeService(Service):
 
     # -- on the leader ----------------------------------------------------------
 
+    @asynccontextmanager
     async def _lead(
         self, start: bus_pb2.SubscribeStart, requests: AsyncIterator[bytes], egress: EgressStream
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncIterator[_Messages]:
+        """Keep a stream in its group until the block ends, and yield its responses."""
         settings = self._settings
         hello = check_start(
             start, max_credits=settings.max_credits, max_topics=settings.max_topics_per_member
@@ -159,8 +165,7 @@ class SubscribeService(Service):
         listener = asyncio.create_task(stream.listen(requests))
         try:
             async with aclosing(stream.messages()) as messages:
-                async for message in messages:
-                    yield message
+                yield messages
         finally:
             listener.cancel()
             stream.close()

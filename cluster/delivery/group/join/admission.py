@@ -294,15 +294,20 @@ class MemberAdmission:
     def tick(self, now: float) -> None:
         """Expire the leases and seats whose time is over."""
         state = self.state
-        admitted_until = self._patience.admitted_until(now)
+        if state.members.next_time() is not None:
+            self._end_absences(now)
+        self._end_gathering(now)
+        self.end_leases(now)
+
+    def _end_absences(self, now: float) -> None:
+        """Take the records and seats of the members that have not returned in time."""
+        state, admitted_until = self.state, self._patience.admitted_until(now)
         if expelled := state.members.count_overdue(admitted_until):
             state.context.report(MembersExpelled(state.name, expelled))
         lost, some = state.members.tick(admitted_until)
         for session in lost:
             self.lose(session, now)
         state.rebalance_due |= some
-        self._end_gathering(now)
-        self.end_leases(now)
 
     def end_leases(self, now: float) -> None:
         """End the leases of silent members, and those older than ``max_lease_ms``."""

@@ -12,6 +12,7 @@ from holdfast.cluster.delivery.group.send.sending import Sending
 from holdfast.cluster.delivery.group.shared.partitions import GroupPartition, GroupPartitions
 from holdfast.cluster.delivery.group.shared.progress import FlowProgress
 from holdfast.cluster.delivery.group.shared.state import GroupState
+from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Refused
 from holdfast.cluster.delivery.settling.pending import Charge, Receipt
@@ -187,14 +188,18 @@ class SettleHandler(NamedTuple):
         # Copy to lists for speed: each iteration over a repeated field rebuilds its messages and raises an
         # exception at the end.
         acks, nacks, extensions = message.acks[:], message.nacks[:], message.extensions[:]
-        _check_length(acks + [each.of for each in extensions], len(nacks))
-        session, holder, refusals = self.session, self.session.holder, list[bus_pb2.Refusal]()
+        _check_length(acks + [each.of for each in extensions] if extensions else acks, len(nacks))
+        session, holder = self.session, self.session.holder
+        refusals: list[bus_pb2.Refusal] = []
 
         session.unsettled += 1
         # Remember the aliases now. When the log answers, the partitions may have new aliases or be gone.
-        numbers = {ack.slot for ack in acks} | {nack.slot for nack in nacks}
-        named = [partition for partition in map(self.partitions.at, numbers) if partition is not None]
-        aliases = {partition.key: partition.alias for partition in named}
+        named: list[GroupPartition] = []
+        aliases: dict[PartitionKey, int] = {}
+        for alias in {item.slot for items in (acks, nacks) for item in items}:
+            if (partition := self.partitions.at(alias)) is not None:
+                named.append(partition)
+                aliases[partition.flow.key] = alias
 
         def answer(receipt: Receipt) -> None:
             session.unsettled -= 1
@@ -248,20 +253,25 @@ class SettleHandler(NamedTuple):
         else:
             outcome = flow.settle(holder, ack.lease, ranges)
         if outcome.settled:
-            acked = sum(end - first for first, end in outcome.settled)
+            floor, acked, last_end = flow.window.floor, 0, 0
+            above: list[Range] = []
+            for first, end in outcome.settled:
+                acked, last_end = acked + end - first, max(last_end, end)
+                if end > floor:
+                    above.append((first, end))
             self.tally.acked += acked
-            floor = flow.window.floor
-            above = [(first, end) for first, end in outcome.settled if end > floor]
             self.settling.settle(flow.key, above, self.now, receipt, may_wait=may_wait, records=acked)
             self.settling.handled(flow.key, outcome.settled, self.now)
             if floor > flow.durable:
                 self.settling.floor(flow.key, floor, self.now)
-            partition.settled_by(self.session, max(end for _, end in outcome.settled))
+            partition.settled_by(self.session, last_end)
         else:
             # This ack repeats an earlier ack that may not be durable yet, so its answer waits for that ack.
             self.settling.follow(flow.key, receipt)
         # A lease ends even if its ack settles nothing, as after a seek.
         self.progress.lease_ended(partition)
+        if not outcome.refused:
+            return ()
         if self.definition.ordering == Ordering.PARTITION:
             self.tally.has_late_follower |= any(each.last > flow.window.floor for each in outcome.refused)
         return [_refusal(ack.slot, ack.lease, refused) for refused in outcome.refused]

@@ -14,6 +14,7 @@ from holdfast.cluster.delivery.group.shared.notifications import Notifications
 from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.limiter import UNLIMITED, WHOLE, Claimant, Limiter
+from holdfast.cluster.delivery.times import earliest
 from holdfast.cluster.names import live_group
 
 
@@ -110,8 +111,9 @@ class GroupLimits:
 
     def is_waiting(self, session: Session) -> bool:
         """Tell whether a member waits for a rate, which will wake that member."""
-        claimant = self._claimants.get(session)
-        return claimant is not None and any(limiter.is_waiting(WHOLE, claimant) for limiter in self._rates)
+        if self._is_off or (claimant := self._claimants.get(session)) is None:
+            return False
+        return any(limiter.is_waiting(WHOLE, claimant) for limiter in self._rates)
 
     def retries_first(self, session: Session) -> int:
         """Return how many retries may go before first attempts in a member's next delivery."""
@@ -211,8 +213,8 @@ class GroupLimits:
 
     def next_time(self) -> float | None:
         """Return when to call ``advance`` next, or None."""
-        times = (limiter.next_time() for limiter in (*self._rates, self._shared.tenants))
-        return min((at for at in times if at is not None), default=None)
+        at, replay = self._shared.next_time(), self._state.replay
+        return at if replay is None else earliest(at, replay.limiter.next_time())
 
     def lasts_until(self) -> float:
         """Return the time until which the group must stay in memory, or its rates would begin anew."""

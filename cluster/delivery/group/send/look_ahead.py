@@ -42,8 +42,6 @@ class LookAhead:
 
     def next_time(self, now: float) -> float | None:
         """Return the next step's time, reserving one if needed, or None if there is nothing to read."""
-        if not self._state.definition.fair_by:
-            return None
         if self._at is None and not self._state.gathering and self._open():
             self._at = self._state.context.next_look(now, PAUSE)
         return self._at

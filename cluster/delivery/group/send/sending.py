@@ -58,8 +58,8 @@ class Sending:
         self._by_holder: dict[Holder, Session] = {}
         self.yielding = Yielding(state, notifications, self._by_holder.values())
         self._flow_events: list[FlowEvent] = []
-        #: Each member's at-most-once deliveries that are settled and not yet sent.
-        self._settled: dict[Session, list[Fetched]] = {}
+        #: The members that have at-most-once deliveries which are settled and not yet sent.
+        self.owed: dict[Session, list[Fetched]] = {}
 
     # -- streams ------------------------------------------------------------
 
@@ -81,8 +81,15 @@ class Sending:
         self.limits.remove(session)
         self.turns.stop_waiting(session)
         self.turns.pass_on(session)
-        for fetched in self._settled.pop(session, ()):
+        for fetched in self.owed.pop(session, ()):
             self._owe(fetched, -1)
+
+    def note_free_slots(self, session: Session) -> None:
+        """Note that a member has sent a message, and so may have a free slot again."""
+        if not self._state.owned:  # The owner of a partition neither yields nor spreads its records.
+            self.yielding.wake()
+            self.spreading.note_free_slots(session)
+        self.limits.note_free_slots(session)
 
     @property
     def workload(self) -> Workload:
@@ -158,9 +165,10 @@ class Sending:
         Raises:
             DamagedRowError: a batch is damaged on this node.
         """
-        ready = self._settled.get(session)
-        if ready:
+        if (ready := self.owed.get(session)) is not None:
             owed = ready.pop(0)
+            if not ready:
+                del self.owed[session]
             self._owe(owed, -1)
             return owed
         try:
@@ -202,8 +210,9 @@ class Sending:
         finally:
             holder.credits += withheld
             self._state.partitions.rest()
-            self._take_flow_events(reader, now)
-        if fetched is not None:
+            if self._flow_events:
+                self._take_flow_events(reader, now)
+        if fetched is not None and holder.is_stalled:
             self.yielding.note_delivery(holder, fetched.flows, now)
         self.limits.sent(session, fetched)
         self._end_turn(session, fetched)
@@ -216,6 +225,8 @@ class Sending:
 
     def wait(self, session: Session) -> None:
         """Let a stream wait for records. One that waits for a rate is not woken for each delivery."""
+        if self._state.owned:
+            return  # An owner takes no turns.
         if self.limits.is_waiting(session):
             self.turns.pass_on(session)
         else:
@@ -247,9 +258,9 @@ class Sending:
     def may_have(self, session: Session) -> bool:
         """Tell whether there may be records for a member, without a look at the log."""
         busy = self._state.partitions.busy
-        if not self._state.owned:
+        if not busy or not self._state.owned:
             return bool(busy)
-        return any(partition.owner == session.member for partition in busy.values())
+        return session.member in [partition.owner for partition in busy.values()]
 
     def sends_first(self, session: Session, message: bus_pb2.Settle) -> bool:
         """Tell whether a member's next delivery may be sent before its acks are applied.
@@ -261,10 +272,6 @@ class Sending:
         if definition.ordering != Ordering.KEY or definition.fair_by or session.ended is not None:
             return False
         return message.credits > 0 and not (message.nacks or session.holder.credits) and bool(message.acks)
-
-    def owes(self, session: Session) -> bool:
-        """Tell whether an at-most-once delivery is settled for a member, and still to be sent."""
-        return bool(self._settled.get(session))
 
     def touch(self, key: PartitionKey) -> None:
         """Wake members for records that were appended to a partition, or removed from it."""
@@ -317,7 +324,7 @@ class Sending:
 
     def send_settled(self, session: Session, fetched: Fetched) -> None:
         """Queue a delivery whose records are durably settled, and wake its member."""
-        self._settled.setdefault(session, []).append(fetched)
+        self.owed.setdefault(session, []).append(fetched)
         session.notify()
 
     def _owe(self, fetched: Fetched, n: int) -> None:

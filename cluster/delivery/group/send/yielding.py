@@ -56,7 +56,7 @@ class Yielding:
 
     def note_delivery(self, holder: Holder, flows: Iterable[Flow], now: float) -> None:
         """Remember a stalled member's records, except those that must wait for another of their key."""
-        if not holder.is_stalled or self._state.owned or holder.settles_whole:
+        if self._state.owned or holder.settles_whole:
             return
         for flow in flows:
             leases = flow.leases.of(holder)

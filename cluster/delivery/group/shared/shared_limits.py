@@ -8,6 +8,7 @@ from typing import NamedTuple
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.limiter import UNLIMITED, Limiter
+from holdfast.cluster.delivery.times import earliest
 
 
 class Limits(NamedTuple):
@@ -49,10 +50,19 @@ class SharedLimits:
 
     def advance(self, now: float) -> None:
         """Set the current time, and wake the members whose turn has come."""
-        self.whole.advance(now)
-        self.tenants.advance(now)
+        whole, tenants = self.whole, self.tenants
+        if not (whole.was_on or tenants.was_on):
+            whole.now = tenants.now = now
+            return
+        whole.advance(now)
+        tenants.advance(now)
         for wake in self.groups.values():
             wake()
+
+    def next_time(self) -> float | None:
+        """Return when to call ``advance`` next, or None."""
+        whole, tenants = self.whole, self.tenants
+        return earliest(whole.next_time(), tenants.next_time()) if whole.was_on or tenants.was_on else None
 
     def note_seek(self) -> None:
         """Wake the replay's streams that wait for a slot, because a seek ends leases without any message."""

@@ -209,8 +209,8 @@ class ProposalOutcomes:
         self.refusals = 0
         self._dead_lettering.look_for_room(found=it.has_letters)
         self.state.context.report(OffsetsCommitted(self.state.name, len(it.portions), now - it.began))
-        self._report(made, now)
         if it.charges:
+            self._report(made, now)
             self._wake_for(it.charges)
 
     def _wake_for(self, charges: list[Charge]) -> None:

@@ -96,11 +96,12 @@ class Proposing:
         state.shared_limits.advance(now)
         try:
             backoff.tick(now)
-            if self._loading.possible:
+            if self._loading.wanted_at is not None and self._loading.possible:
                 self._loading.load(now)
             # Admit members even while proposals are blocked, because a returning member's records are kept
             # only briefly.
-            self._answer_newcomers(now)
+            if self._admission.queue.waiting:
+                self._answer_newcomers(now)
             if self._outcomes.wants_fence and backoff.until is None:
                 self._outcomes.fence_proposed()
                 self._propose(Kind.FENCE, encode_op(log_pb2.Op(settle=log_pb2.SettleOp(group=state.name))))
@@ -126,9 +127,11 @@ class Proposing:
 
     def next_time(self, now: float) -> float | None:
         """Return the time at which ``propose_due`` next has work without an event, or None."""
-        state, at = self._state, self._backoff.until
-        if not self.blocked:
-            at = earliest(at, self._settling.due_at)
+        state, at = self._state, self._settling.due_at
+        if at is not None and self.blocked:
+            at = None
+        if self._backoff.until is not None:
+            at = earliest(at, self._backoff.until)
         if state.rebalance_due and self._rests_until > now:
             at = earliest(at, self._rests_until)
         if state.rebalance.draining:
@@ -146,7 +149,7 @@ class Proposing:
         """Admit the streams that fit the group's definition, then propose the next stream's definition."""
         state, queue = self._state, self._admission.queue
         rests = self.blocked or self._backoff.until is not None
-        if self.defining or not queue.waiting or (rests and not state.defined):
+        if self.defining or (rests and not state.defined):
             return
         if state.broken is not None:
             queue.close(state.broken)
