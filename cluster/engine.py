@@ -149,14 +149,15 @@ class Engine:
             self._transport.wake()
 
     def gather(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
-        """Let no proposal wake the engine until ``call_soon`` calls back, so that they share an entry."""
+        """Let no request wake the engine until ``call_soon`` calls back, so that they share a turn."""
 
         def wake() -> None:
             self._gathering = False
             self._transport.wake()
 
-        self._gathering = True
-        call_soon(wake)
+        if not self._gathering:
+            self._gathering = True
+            call_soon(wake)
 
     def read_barrier(self, token: object, deadline: float) -> None:
         """Find the log index that a linearizable read must see, and deliver it once it is visible here.
@@ -167,7 +168,7 @@ class Engine:
         if self._stopping or self.failed is not None:
             raise UnavailableError("the broker is stopping; use another one")
         self._requests.read_barrier(token, deadline)
-        if self._idle:
+        if self._idle and not self._gathering:
             self._transport.wake()
 
     def reconfigure(self, change: Change, token: object, deadline: float) -> None:

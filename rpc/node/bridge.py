@@ -120,7 +120,7 @@ class EngineBridge:
         self.preloading = lambda _, propose: propose()
         #: Runs the reads of ``read_repaired``. A node sets this to ``Loading.read``.
         self.fetching: Fetching = _read_once
-        #: Makes the proposals of all ready tasks share a log entry. Only a threaded engine needs this.
+        #: Makes the requests of all ready tasks share a turn. Only a threaded engine needs this.
         self.gather: Callable[[], None] = lambda: None
         self._ticket = itertools.count()
         self._watches = Watches()

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from holdfast.cluster.delivery.membership.hello import Hello
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.names import RECEIVER_PREFIX
 from holdfast.storage.group_members import MemberRow
@@ -189,27 +190,24 @@ class Members:
 
     def row_of(self, session: Session) -> log_pb2.MemberRow:
         """Build the row to store for a session's member."""
-        hello = session.hello
+        name, fixed, grace_ms, topics = self._fields_of(session.hello, has_topics=self._stores_topics())
+        return log_pb2.MemberRow(id=session.member, name=name, fixed=fixed, grace_ms=grace_ms, topics=topics)
+
+    def _fields_of(self, hello: Hello, *, has_topics: bool) -> tuple[str, bool, int, tuple[str, ...]]:
         rejoin_ms = round(self._rejoin * 1_000)
-        fixed = hello.grace_ms is not None
-        return log_pb2.MemberRow(
-            id=session.member,
-            name=hello.name,
-            fixed=fixed,
-            grace_ms=max(hello.grace_ms or 0, hello.seat_ms, rejoin_ms) if hello.protocol else 0,
-            topics=hello.sources if self._stores_topics() else (),
-        )
+        grace_ms = max(hello.grace_ms or 0, hello.seat_ms, rejoin_ms) if hello.protocol else 0
+        return hello.name, hello.grace_ms is not None, grace_ms, hello.sources if has_topics else ()
 
     def wanted(self) -> tuple[list[log_pb2.MemberRow], list[str]]:
         """Return the member rows to write, and the members whose rows to delete."""
-        joins = []
+        joins, has_topics = [], self._stores_topics()
         for member, session in self.sessions.items():
             if session.ended is not None:
                 continue
-            seat, row = self.seats.get(member), self.row_of(session)
+            seat = self.seats.get(member)
             stored = seat and (seat.name, seat.fixed, seat.grace_ms, seat.topics)
-            if stored != (row.name, row.fixed, row.grace_ms, tuple(row.topics)):
-                joins.append(row)
+            if stored != self._fields_of(session.hello, has_topics=has_topics):
+                joins.append(self.row_of(session))
         leaves = [member for member, seat in self._away.items() if seat.over]
         return joins, leaves
 

@@ -182,7 +182,9 @@ class SubscribeService(Service):
             await self._node.level.require(start.definition)
         if start.initial.HasField("cut"):
             await self._node.level.require(start.initial)
-        # Wait until everything that earlier leaders have committed is visible.
+        # Wait until everything that earlier leaders have committed is visible. Members return in crowds,
+        # which need to ask the followers only once.
+        self._bridge.gather()
         await self._bridge.barrier(timeout)
         await access.demand(self._repaired, timeout)
         asked = hello.definition or bus_pb2.GroupDefinition(start=hello.start)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 
 from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
 from holdfast.cluster.delivery.membership.sessions import Session
@@ -16,6 +17,9 @@ _NOTES = {
     Semantics.AT_MOST_ONCE: "records are settled before they are delivered: what a consumer loses is lost",
     Semantics.EXACTLY_ONCE: "a record counts as handled when the transaction that consumes it commits",
 }
+
+#: Each member that joins is sent its group's definition twice. Callers must only copy the result.
+_as_message = lru_cache(maxsize=1_024)(to_message)
 
 
 def welcome(
@@ -31,7 +35,7 @@ def welcome(
         protocol=session.hello.protocol,
         member_id=session.member,
         session=session.id,
-        definition=to_message(definition),
+        definition=_as_message(definition),
         heartbeat_ms=_heartbeat_ms(definition),
         kept=kept,
         selects_copies=True,
@@ -67,7 +71,7 @@ def assignment(
         generation=generation, missing_topics=missing, heartbeat_ms=_heartbeat_ms(definition)
     )
     assignment.max_lease_ms = definition.max_lease_ms
-    assignment.definition.CopyFrom(to_message(definition))
+    assignment.definition.CopyFrom(_as_message(definition))
     for partition in partitions:
         flow = partition.flow
         assignment.partitions.add(

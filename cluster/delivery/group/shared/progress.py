@@ -178,6 +178,12 @@ class FlowProgress:
         if state is not None and flow.raise_floor(min(state.start_offset, flow.stop)):
             self.trimmed(reader, Trimmed(flow, before, flow.window.floor), now)
 
+    def note_end(self, reader: Reader, partition: GroupPartition) -> None:
+        """Note if a flow has read all records of its partition, which saves its members an empty fetch."""
+        flow = partition.flow
+        state = partitions.read_state(reader, *partition.key)
+        flow.at_end = state is not None and flow.window.floor >= state.next_offset
+
     def trimmed(self, reader: Reader, trimmed: Trimmed, now: float) -> None:
         """Queue a floor that retention has moved for the log, and emit an event."""
         flow, before, floor = trimmed

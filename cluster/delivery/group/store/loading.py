@@ -139,6 +139,7 @@ class Loading:
             self._progress.warn_of_missed(reader)
         self._dead_lettering.look_for_room()
         state.partitions.mark_busy()
+        state.partitions.rest()
         self._admission.seat(opened=True, now=now)
         if state.broken is not None:
             self._admission.close(state.broken)
@@ -315,6 +316,7 @@ class Loading:
             with state.context.read() as reader:
                 for partition in opened:
                     self._progress.pass_trimmed(reader, partition, now)
+                    self._progress.note_end(reader, partition)
         gone = UnknownTopicError(
             "the topic has been deleted, or the group no longer reads it: acks and nacks of its records are "
             "ignored"
