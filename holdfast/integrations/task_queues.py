@@ -21,6 +21,7 @@ from holdfast.errors import (
     UnknownGroupError,
     UnknownTopicError,
 )
+from holdfast.records import DEFAULT_LIMITS
 from holdfast.text.durations import parse_duration_us
 
 logger = logging.getLogger("holdfast.integrations")
@@ -134,17 +135,23 @@ class TaskQueues:
         value: str,
         *,
         at: datetime | None = None,
-        task_id: str | None = None,
+        key: bytes | None = None,
+        name: str | None = None,
         timeout: float | None = None,
     ) -> None:
-        """Store a task durably. If it is due later, ``cancel`` can remove it by its id until then."""
+        """Store a task durably.
+
+        Args:
+            key: lets people find the task. A task's retries share it, so it must not deduplicate anything.
+            name: if the task is due later, ``cancel`` can remove it by this name until then.
+        """
         topic = self.declare(queue, timeout)
         if at is not None and at.timestamp() > self.bus.clock.now().timestamp():
             self.bus.publish_later(
-                topic, value, at=at, name=valid_name(task_id) if task_id else None, timeout=timeout
+                topic, value, key, at=at, name=valid_name(name) if name else None, timeout=timeout
             )
         else:
-            self.bus.publish(topic, value, timeout=timeout)
+            self.bus.publish(topic, value, key, timeout=timeout)
 
     def cancel(self, topic: str, task_ids: Sequence[str]) -> None:
         """Remove those of these tasks that are not due yet."""
@@ -192,6 +199,11 @@ class TaskQueues:
                 timedelta(seconds=round(age)),
                 timedelta(milliseconds=topic.retention_ms),
             )
+
+
+def key_of(task_id: object) -> bytes | None:
+    """Return the key for a task's id. Celery accepts any id, so one that is too long for a key is cut."""
+    return str(task_id).encode(errors="backslashreplace")[: DEFAULT_LIMITS.max_key_bytes] if task_id else None
 
 
 def valid_name(text: str) -> str:

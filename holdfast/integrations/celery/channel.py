@@ -22,7 +22,7 @@ from holdfast.integrations.celery.broadcasts import Broadcasts
 from holdfast.integrations.celery.events import Event, EventSender
 from holdfast.integrations.celery.prefetch import Prefetch
 from holdfast.integrations.celery.readers import QueueReader, Reader, close_readers
-from holdfast.integrations.task_queues import TaskQueues, logger
+from holdfast.integrations.task_queues import TaskQueues, key_of, logger
 
 NO_RPC_RESULTS = (
     "Holdfast does not support the result backend rpc://, which needs a queue for each client: "
@@ -189,10 +189,12 @@ class Channel(virtual.Channel):
             if is_task:
                 raise ConfigurationError(f"{problem}: name the task's queue, or start a worker for it")
             logger.warning("dropping a message, because %s", problem)
-        # A task in a Celery group gets no id, so that no revocation removes a task that a chord waits for.
-        task_id = str(headers.get("id", "")) if is_task and not headers.get("group") else None
+        # In Celery's first protocol, only `correlation_id` holds a task's id outside the body.
+        key = key_of(headers.get("id") if is_task else message["properties"].get("correlation_id"))
+        # A task in a Celery group gets no name, so that no revocation removes a task that a chord waits for.
+        name = str(headers.get("id", "")) if is_task and not headers.get("group") else None
         for queue in queues:
-            self._queues.put(queue, value, at=_due_time(headers), task_id=task_id, timeout=timeout)
+            self._queues.put(queue, value, at=_due_time(headers), key=key, name=name, timeout=timeout)
 
     def _publish_events(self, events: list[Event]) -> None:
         for exchange, run in groupby(events, lambda event: event[0]):

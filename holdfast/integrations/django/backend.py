@@ -19,7 +19,7 @@ from holdfast.integrations.django import project
 from holdfast.integrations.django.database import open_transactions
 from holdfast.integrations.django.events import publish
 from holdfast.integrations.django.framework import BaseTaskBackend, base, signals
-from holdfast.integrations.task_queues import QueueOptions, TaskQueues, logger, shared_client
+from holdfast.integrations.task_queues import QueueOptions, TaskQueues, key_of, logger, shared_client
 
 #: Django makes a backend for each thread or request. Backends with equal options share their queues.
 _queues: dict[str, TaskQueues] = {}
@@ -73,7 +73,7 @@ class Backend(BaseTaskBackend):
             call["run_after"] = at.isoformat()
         value = json.dumps(call, allow_nan=False)
         if self.uses_outbox:
-            publish(self.task_queues.topic(task.queue_name), value)
+            publish(self.task_queues.topic(task.queue_name), value, key_of(result.id))
             _after_commits(partial(self._announce_stored, result))
         elif self._on_commit:
             _latest.task_id, _latest.refusal = result.id, None
@@ -107,7 +107,7 @@ class Backend(BaseTaskBackend):
         signal.send_robust(type(self), task_result=result)
 
     def _store(self, result: Any, value: str, at: datetime | None) -> None:
-        self.task_queues.put(result.task.queue_name, value, at=at, task_id=result.id)
+        self.task_queues.put(result.task.queue_name, value, at=at, key=key_of(result.id), name=result.id)
         self._announce_stored(result)
 
     def _store_committed(self, result: Any, value: str, at: datetime | None) -> None:

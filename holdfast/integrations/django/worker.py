@@ -20,6 +20,7 @@ from holdfast import Handler, Record, RejectRecord, subscriber
 from holdfast.integrations.django.backend import Backend
 from holdfast.integrations.django.framework import base, signals
 from holdfast.integrations.django.project import fresh_connections
+from holdfast.integrations.task_queues import key_of
 
 #: The topic remembers idempotency keys this long, in case a restarted relay publishes a task again.
 _IDEMPOTENCY_MS = 86_400_000
@@ -47,7 +48,8 @@ def task_handler(backend: Backend, queue: str, concurrency: int = 1) -> Handler[
     def run_task(call: Call, record: Record) -> None:
         if call.run_after is not None and call.run_after > queues.bus.clock.now():
             value = json.dumps(asdict(call) | {"run_after": None})
-            queues.put(queue, value, at=call.run_after, task_id=call.id)
+            # A key that the publisher has chosen stays. Earlier releases give tasks no key.
+            queues.put(queue, value, at=call.run_after, key=record.key or key_of(call.id), name=call.id)
             return
         task = _find(call.task).using(queue_name=queue, backend=backend.alias)
         try:

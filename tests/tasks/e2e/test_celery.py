@@ -18,7 +18,7 @@ from kombu.exceptions import OperationalError
 import holdfast
 from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import ConfigurationError, NotDeliveredError, PermissionDeniedError, UnavailableError
-from holdfast.integrations.celery import readers, transport
+from holdfast.integrations.celery import ignored_options, readers, transport
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues
 from tests.support.waiting import eventually_sync
 from tests.tasks.e2e.celery_app import make_app
@@ -50,6 +50,53 @@ def test_countdowns_wait_in_the_brokers_until_they_are_revoked_or_purged(app, bu
     app.send_task("total")
     assert app.control.purge() == 2
     assert (bus.delayed(f"{prefix}celery"), waiting(bus, f"{prefix}celery")) == ([], 0)
+
+
+def test_an_id_is_the_key_of_a_task_and_of_its_retries(app, bus, prefix):
+    topic = f"{prefix}celery"
+    for retries, countdown in enumerate((None, None, 3600)):
+        app.send_task("total", task_id="a/b", retries=retries, countdown=countdown)
+    for _ in range(2):
+        app.send_task("total", task_id="in a chord", countdown=7200, group_id="chord")
+    assert [found.offset for found in bus.find_records(topic, key="a/b")] == [0, 1]
+    assert [task.key for task in bus.delayed(topic)] == [b"a/b", b"in a chord", b"in a chord"]
+    app.control.revoke(["a/b", "in a chord"])
+    assert [task.key for task in bus.delayed(topic)] == [b"in a chord"] * 2
+    assert (bus.erase(topic, "a/b").records, bus.erase(topic, "in a chord").delayed) == (2, 2)
+
+
+def test_an_id_of_any_length_and_one_of_the_first_protocol_become_keys(app, bus, prefix):
+    app.conf.task_protocol = 1
+    for task_id in ("old", "x" * 5_000):
+        app.send_task("total", task_id=task_id)
+    assert [record.key for record in bus.replay(f"{prefix}celery")] == [b"old", b"x" * 4_096]
+
+
+@pytest.mark.parametrize(
+    ("options", "warning"),
+    [
+        ({"global_keyprefix": "staging"}, "take each other's tasks. Give each its own option 'prefix'"),
+        ({"queue_name_prefix": "staging"}, "'prefix'"),
+        ({"queue_order_strategy": "priority"}, "take turns"),
+        ({"priority_steps": [0, 5]}, "take turns"),
+        ({"deadletter_queue": "lost"}, "matches no queue"),
+        ({"retension": "1d"}, "did you mean 'retention'?"),
+        ({"global_keyprefix": "staging", "prefix": "celery."}, ""),
+        ({"global_keyprefix": "", "visibility_timeout": 9, "queue_order_strategy": "round_robin"}, ""),
+    ],
+)
+def test_an_ignored_option_that_matters_is_logged_once_and_changes_nothing(
+    bus, endpoint, caplog, options, warning
+):
+    ignored_options._warn.cache_clear()
+    for _ in range(2):
+        with Connection(f"holdfast://{endpoint}", transport_options=options) as connection:
+            connection.connect()
+            assert connection.transport.queues.topic("mail") == "celery.mail"
+    logged = [each for each in caplog.messages if "ignores" in each]
+    assert [repr(next(iter(options))) in each and warning in each for each in logged] == [True] * bool(
+        warning
+    )
 
 
 def test_a_revoked_task_of_a_chord_still_reaches_a_worker(app, bus, prefix):

@@ -1,5 +1,7 @@
 """Runs the tasks of the Django project in ``shop/`` with a real worker."""
 
+import json
+
 import pytest
 
 from tests.support.waiting import eventually_sync
@@ -39,8 +41,10 @@ def test_a_worker_runs_committed_tasks_and_nothing_else(bus, endpoint, tmp_path,
         "leave: SystemExit",
         "leave: SystemExit",
     ]
-    assert {dead.key: dead.attempts for dead in bus.dead_letters("tasks.dead")} == {
-        None: 2,
+    letters = {dead.key: dead for dead in bus.dead_letters("tasks.dead")}
+    (left,) = (json.loads(dead.value)["id"] for dead in letters.values() if b"tasks.leave" in dead.value)
+    assert {key: dead.attempts for key, dead in letters.items()} == {
+        left.encode(): 2,
         b"text": 1,
         b"os.mkdir": 2,
         b"this.s": 2,

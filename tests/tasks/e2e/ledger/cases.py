@@ -243,6 +243,25 @@ def test_tasks_go_through_the_outbox_and_wait_for_their_time(django_bus):
 
 
 @pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize(("backend", "topic"), [("default", "tasks.default"), ("direct", "direct.default")])
+def test_a_task_has_its_id_as_its_key(django_bus, backend, topic):
+    task = write.using(backend=backend)
+    now = task.enqueue("now")
+    later = task.using(run_after=timezone.now() + timedelta(minutes=10)).enqueue("later")
+    django_bus.settle()
+    assert django_bus.records(topic)[0].key == now.id.encode()
+    assert [(each.key, each.name) for each in bus.delayed(topic)] == [(later.id.encode(), later.id)]
+
+
+@pytest.mark.parametrize("key", [b"chosen", None])
+def test_a_postponed_task_keeps_a_chosen_key_and_otherwise_gets_its_id(django_bus, key):
+    call = {"id": "7", "task": write.module_path, "args": [], "kwargs": {}}
+    bus.publish("tasks.default", call | {"run_after": timezone.now() + timedelta(days=1)}, key)
+    django_bus.settle()
+    assert [(each.key, each.name) for each in bus.delayed("tasks.default")] == [(key or b"7", "7")]
+
+
+@pytest.mark.django_db(transaction=True)
 def test_a_refused_task_raises_its_error_after_the_other_tasks_are_stored(django_bus, caplog):
     task = write.using(backend="direct")
     with pytest.raises(RecordTooLargeError), transaction.atomic():  # noqa: PT012
