@@ -53,7 +53,7 @@ def list_delayed(
             shown_time(each.due_at),
             each.name,
             readable(each.key or b"-"),
-            readable(each.value[:_SHOWN]) + "…" * (len(each.value) > _SHOWN),
+            _beginning(each.value),
         ]
         for each in shown
     ]
@@ -63,6 +63,15 @@ def list_delayed(
     if len(found) > len(shown):
         following = f", and --after {shown[-1].cursor} the next ones" if shown[-1].cursor else ""
         note(f"more records wait; --limit 0 lists all{following}")
+
+
+def _beginning(value: bytes) -> str:
+    """Return the beginning of a value, or of the name and the arguments of the task that it holds."""
+    from holdfast.text.task_calls import task_in
+
+    if task := task_in(value):
+        value = task.in_words().encode()
+    return readable(value[:_SHOWN]) + "…" * (len(value) > _SHOWN)
 
 
 @command(app, "cancel")

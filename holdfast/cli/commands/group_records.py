@@ -95,12 +95,19 @@ def retries(
     limit: Limit = None,
     replay: Replay = None,
 ) -> Result:
-    """List a group's retrying and parked records with their errors."""
+    """List a group's retrying and parked records with their errors.
+
+    The command also counts the delayed records of the group's topics, because Celery's retries wait there.
+    """
     from holdfast.cli.output.groups import describe_retries, retry_dict
     from holdfast.operations.records import Labeller, Labels
 
+    delays: list[str] = []
+
     async def look(bus: holdfast.Client) -> tuple[list[holdfast.RetryingRecord], list[Labels], bool]:
         found = await bus.retries(name, parked=parked, limit=limit, replay=replay, timeout=session.timeout)
+        if not parked and not replay:
+            delays.extend(await _delay_notes(bus, name, session.timeout))
         if not found or wants_json():
             return found, [], False
         labeller, definition = Labeller(bus), (await bus.group(name, timeout=session.timeout)).definition
@@ -108,9 +115,20 @@ def retries(
         return found, labels, bool(definition and definition.dead_letter)
 
     records, labels, has_topic = session.call(look)
-    empty = Note(f"no records of {name} {'are parked' if parked else 'wait'}")
+    state = "are parked" if parked else "wait for a retry by the group" if delays else "wait"
+    empty = Note(f"no records of {name} {state}")
     text = describe_retries(records, labels, name, replay, has_dead_letters=has_topic) if records else empty
-    return Result(list(map(retry_dict, records)), text)
+    return Result(list(map(retry_dict, records)), text, notes=delays)
+
+
+async def _delay_notes(bus: holdfast.Client, name: str, timeout: float | None) -> list[str]:
+    """Count the delayed records of a group's topics, and name the commands that list them."""
+    from holdfast.operations.delayed_of_group import delayed_of_group
+
+    topics = [lag.topic for lag in await bus.lag(name, timeout=timeout)]
+    delayed = await delayed_of_group(bus, topics, timeout, max_topics=None)
+    notes = [f"{each.in_words()}: {shell.command('delayed list', each.topic)}" for each in delayed.topics]
+    return [*notes, delayed.caveat] if delayed.caveat else notes
 
 
 @command()

@@ -203,7 +203,7 @@ def _describe(event: Event) -> Iterator[Text]:
     elif record is not None:
         key = "no key" if record.key is None else f"key {preview(record.key)}"
         yield Verbatim(f"{key}  event time {shown_time(record.timestamp)}")
-        yield Verbatim(f"value\t{preview(record.value, _VALUE_LENGTH)}")
+        yield from _describe_value(record.value)
     if found.groups:
         yield Table(
             ["GROUP", "STATE", "DETAILS"],
@@ -222,7 +222,15 @@ def _due(delayed: holdfast.Delayed) -> str:
 
 def _describe_delayed(delayed: holdfast.Delayed) -> Iterator[Text]:
     yield _due(delayed)
-    yield Verbatim(f"value\t{preview(delayed.value, _VALUE_LENGTH)}")
+    yield from _describe_value(delayed.value)
+
+
+def _describe_value(value: bytes) -> Iterator[Text]:
+    from holdfast.text.task_calls import task_in
+
+    if task := task_in(value):
+        yield Verbatim(f"task\t{task.in_words()}")
+    yield Verbatim(f"value\t{preview(value, _VALUE_LENGTH)}")
 
 
 def _route_details(each: holdfast.RecordInRoute) -> str:

@@ -10,6 +10,7 @@ from fastapi import APIRouter, Request, Response
 from holdfast import Client
 from holdfast.errors import AlreadySettledError, HoldfastError
 from holdfast.operations.checkup import explain_waits
+from holdfast.operations.delayed_of_group import delayed_of_group, retrying_queues
 from holdfast.operations.findings import groups_at_risk
 from holdfast.operations.records import read_one
 from holdfast.settings.wording import options_in_words, retry_policy_in_words
@@ -22,7 +23,7 @@ from holdfast.web.pages.forms import Form
 from holdfast.web.pages.plots import group_plots
 from holdfast.web.pages.previews import read_previews
 from holdfast.web.pages.rendering import attempt, page
-from holdfast.web.pages.rights import may
+from holdfast.web.pages.rights import may, may_cancel_in
 from holdfast.web.pages.stuck_tables import place_of, tables_of
 from holdfast.web.pages.topics import PAGE_SIZE
 from holdfast.web.visitors import Bus
@@ -51,6 +52,7 @@ async def groups(request: Request, bus: Bus, form: Form) -> Response:
         on_time=on_time,
         rate_limited=rate_limited,
         at_risk=at_risk,
+        retrying_queues=await retrying_queues(bus, summary.groups),
         q=q,
         topic=topic,
         skip=skip,
@@ -60,7 +62,7 @@ async def groups(request: Request, bus: Bus, form: Form) -> Response:
 
 @router.get("/{name}")
 async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
-    """Show a group's stuck keys, plots, replays, partitions, members and options."""
+    """Show a group's stuck keys, delayed records, plots, replays, partitions, members and options."""
     info, activity = await asyncio.gather(bus.group(name), attempt(bus.activity(group=name)))
     lags, may_manage, diagnosis, stuck, replays, retries = await asyncio.gather(
         bus.lag(name),
@@ -72,7 +74,10 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
     )
     tables = tables_of(stuck if isinstance(stuck, list) else [], retries if isinstance(retries, list) else [])
     places = [row.place for table in tables for row in table.rows]
-    previews = await read_previews(bus, places, info.definition.fair_by if info.definition else None)
+    previews, delayed = await asyncio.gather(
+        read_previews(bus, places, info.definition.fair_by if info.definition else None),
+        delayed_of_group(bus, (lag.topic for lag in lags)),
+    )
     in_flight = await attempt(bus.records_in_flight(name)) if info.paused_at else None
     names = {member.id: member.name or member.id for member in info.members}
     return page(
@@ -91,6 +96,8 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         max_stuck=_MAX_STUCK,
         tables=tables,
         previews=previews,
+        delayed=delayed,
+        may_cancel=await may_cancel_in(bus, (each.topic for each in delayed.topics)),
         replays=replays,
         may_manage=may_manage,
         form=form,

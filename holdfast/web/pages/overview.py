@@ -6,6 +6,7 @@ from fastapi import APIRouter, Request, Response
 
 from holdfast import Summary
 from holdfast.operations.checkup import check_up, explain_waits
+from holdfast.operations.delayed_of_group import retrying_queues
 from holdfast.web.pages.plots import plots_of
 from holdfast.web.pages.rendering import page
 from holdfast.web.visitors import Bus
@@ -38,4 +39,5 @@ async def overview(request: Request, bus: Bus) -> Response:
         on_time=found.on_time,
         rate_limited=waits.rate_limited,
         at_risk=found.at_risk,
+        retrying_queues=await retrying_queues(bus, groups if found.health.leader_id else ()),
     )

@@ -13,6 +13,7 @@ from holdfast.errors import HoldfastError
 from holdfast.operations.records import UnknownRecordError, read_one
 from holdfast.text.places import Place
 from holdfast.text.plain_text import preview
+from holdfast.text.task_calls import TaskCall, task_in
 from holdfast.web.pages.rights import may
 
 _AT_ONCE = 4
@@ -23,12 +24,17 @@ _CHARACTERS = 1_000
 
 @dataclass(frozen=True, slots=True)
 class Preview:
-    """Holds a record's key, its tenant and the beginning of its value, or else why they are ``missing``."""
+    """Holds a record's key, its tenant and the beginning of its value, or else why they are ``missing``.
+
+    Attributes:
+        task: the task that the record holds. ``value`` then describes that task.
+    """
 
     key: bytes | None = None
     tenant: bytes = b""
     value: str = ""
     missing: str = ""
+    task: TaskCall | None = None
 
 
 async def read_previews(
@@ -48,7 +54,9 @@ async def read_previews(
         record = await read_one(bus, topic, partition, offset)
         size += len(record.value)
         tenant = tenant_in(record.key, record.headers, fair_by)
-        return Preview(record.key, tenant, preview(record.value, _CHARACTERS))
+        task = task_in(record.value)
+        value = task.in_words() if task else preview(record.value, _CHARACTERS)
+        return Preview(record.key, tenant, value, task=task)
 
     async def work() -> None:
         while size < _MAX_BYTES and (place := next(left, None)):

@@ -16,7 +16,7 @@ from holdfast.text.places import Place
 from holdfast.web.pages import values
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.rendering import attempt, fragment, page
-from holdfast.web.pages.rights import may
+from holdfast.web.pages.rights import cancellable_groups, may
 from holdfast.web.visitors import Bus
 
 router = APIRouter(prefix="/topics/{topic}/{partition:int}/{offset:int}")
@@ -76,7 +76,14 @@ async def trail(bus: Bus, topic: str, partition: int, offset: int) -> Response:
     """Return the part of the page that shows what became of a record."""
     found = Trail()
     await found.follow(bus, (topic, partition, offset))
-    return HTMLResponse(fragment("trail.html", trail=found.found, first=(topic, partition, offset)))
+    cancellable = {
+        place: await cancellable_groups(bus, each)
+        for place, each in found.found.items()
+        if isinstance(each, FoundRecord)
+    }
+    return HTMLResponse(
+        fragment("trail.html", trail=found.found, first=(topic, partition, offset), cancellable=cancellable)
+    )
 
 
 def _origin(found: Record) -> tuple[str, Place] | None:

@@ -17,6 +17,7 @@ from holdfast.text.redeliveries import NOT_ALL_FAILED, cause_in_words
 from holdfast.text.rounding import duration, number
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted, human_bytes
+from holdfast.text.task_calls import task_in
 from holdfast.web.pages import wording
 from holdfast.web.pages.actions import DONE
 from holdfast.web.prefix import prefix_addresses
@@ -50,6 +51,7 @@ _templates.filters |= {
     "timestamp": wording.timestamp,
     "size": human_bytes,
     "preview": preview,
+    "task": task_in,
 }
 _templates.tests["failed"] = lambda value: isinstance(value, HoldfastError)
 _templates.globals |= {

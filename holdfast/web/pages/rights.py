@@ -2,18 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Literal
 
 from fastapi import Request
 
-from holdfast import Client
+from holdfast import Client, FoundRecord
 from holdfast.errors import UnauthenticatedError
 from holdfast.web.visitors import CurrentVisitor
+
+#: A page offers to cancel a record in at most this many groups, because each group costs a call.
+_MAX_GROUPS = 30
 
 
 async def may(bus: Client, action: Literal["publish", "consume", "manage"], resource: str) -> bool:
     """Tell whether the visitor may do something to `topic:NAME` or `group:NAME`."""
     return (await bus.check_access(action=action, resource=resource)).allowed
+
+
+async def may_cancel_in(bus: Client, topics: Iterable[str]) -> dict[str, bool]:
+    """Tell for each topic whether the visitor may cancel its delayed records."""
+    return {topic: await may(bus, "publish", f"topic:{topic}") for topic in set(topics)}
+
+
+async def cancellable_groups(bus: Client, found: FoundRecord) -> list[str]:
+    """Return the groups that have not settled a record, and in which the visitor may discard it."""
+    waiting = [each.group for each in found.groups if each.stage not in ("done", "dead")]
+    return [name for name in waiting[:_MAX_GROUPS] if await may(bus, "manage", f"group:{name}")]
 
 
 async def is_administrator(bus: Client) -> bool:

@@ -27,6 +27,7 @@ from holdfast.web.offsets import format_offsets, parse_offsets
 from holdfast.web.pages.forms import Fields, Position, invalid
 from holdfast.web.pages.reading import ends_of, read_newest
 from holdfast.web.pages.rendering import attempt, fragment
+from holdfast.web.pages.rights import cancellable_groups, may_cancel_in
 from holdfast.web.streams import event
 
 #: One search stops at the first of these bounds, and the person can continue it.
@@ -39,8 +40,9 @@ _PROGRESS_SECONDS = 0.2
 #: A search by key asks the brokers about this many records at once.
 _LOOKUPS = 8
 
-#: A record's outcome and last error in each group, or the error that made the lookup fail.
-Outcomes = tuple[FoundRecord, dict[str, str]] | HoldfastError
+#: A record's outcome and last error in each group, and the groups in which the visitor may cancel it; or the
+#: error that made the lookup fail.
+Outcomes = tuple[FoundRecord, dict[str, str], list[str]] | HoldfastError
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,7 +209,10 @@ async def timeline(bus: Client, key: str, since: str, start: Position) -> AsyncG
             yield event(rows, name="rows")
     delayed = found.delayed
     if delayed.records:
-        yield event(fragment("delayed_rows.html", delayed=delayed.records), name="rows")
+        may_cancel = await may_cancel_in(bus, (each.topic for each in delayed.records))
+        yield event(
+            fragment("delayed_rows.html", delayed=delayed.records, may_cancel=may_cancel), name="rows"
+        )
     waiting = counted(len(delayed.records), "delayed record") if delayed.records else ""
     summary = "; ".join(filter(None, (found.coverage, waiting, delayed.caveat)))
     yield progress(f"Found since {since}: {summary}.", 1.0, name="end")
@@ -252,7 +257,12 @@ async def _outcomes(bus: Client, records: Sequence[Record]) -> list[Outcomes]:
     async def look_up(record: Record) -> Outcomes:
         async with turns:
             found = await attempt(bus.find_record(record.topic, record.partition, record.offset))
-            return found if isinstance(found, HoldfastError) else (found, await last_errors(bus, found))
+            if isinstance(found, HoldfastError):
+                return found
+            cancellable = await attempt(cancellable_groups(bus, found))
+            if isinstance(cancellable, HoldfastError):
+                return cancellable
+            return found, await last_errors(bus, found), cancellable
 
     return await asyncio.gather(*map(look_up, records))
 

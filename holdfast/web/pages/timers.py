@@ -7,10 +7,13 @@ from typing import Literal
 
 from fastapi import APIRouter, Request, Response
 
+from holdfast import Delayed
+from holdfast.errors import HoldfastError
+from holdfast.web.pages import values
 from holdfast.web.pages.actions import finish
 from holdfast.web.pages.forms import Form
-from holdfast.web.pages.rendering import page
-from holdfast.web.pages.rights import may
+from holdfast.web.pages.rendering import attempt, page
+from holdfast.web.pages.rights import may, may_cancel_in
 from holdfast.web.visitors import Bus
 
 router = APIRouter(prefix="/routing/timers")
@@ -55,15 +58,19 @@ async def timers(request: Request, bus: Bus, form: Form) -> Response:
         partial=any(len(found) == limit for found in lists)
         or len(delayed) > _PAGE_SIZE
         or (not topic and summary.topic_count > _DELAYED_TOPICS),
-        may_cancel={it: await may(bus, "publish", f"topic:{it}") for it in {each.topic for each in delayed}},
+        may_cancel=await may_cancel_in(bus, (each.topic for each in delayed)),
         may_manage={it: await may(bus, "manage", f"topic:{it}") for it in {each.topic for each in shown}},
     )
 
 
 @router.get("/cancel")
-async def confirm_cancel(request: Request, form: Form) -> Response:
-    """Ask before a delayed record is cancelled."""
-    return page(request, "cancel_delayed.html", topic=form["topic"], name=form["name"])
+async def confirm_cancel(request: Request, bus: Bus, form: Form) -> Response:
+    """Ask before a delayed record is cancelled. A visitor who may not read the record can still cancel it."""
+    topic, name = form["topic"], form["name"]
+    found = await attempt(bus.delayed(topic, 1, name=name))
+    record = found if isinstance(found, HoldfastError) else next(iter(found), None)
+    value = values.show(record.value, "") if isinstance(record, Delayed) else None
+    return page(request, "cancel_delayed.html", topic=topic, name=name, record=record, value=value)
 
 
 @router.post("/cancel")

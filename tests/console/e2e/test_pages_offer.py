@@ -9,6 +9,7 @@ from datetime import timedelta
 import pytest
 
 from holdfast import GroupDefinition, Retry
+from holdfast.operations.delayed_of_group import DelayedOfGroup, delayed_of_group
 from holdfast.rpc.node.caller import Port
 from tests.support.console import serve
 from tests.support.secure_clients import secured
@@ -21,7 +22,8 @@ OFFERS = {
     "/topics": ["salaries"],
     "/topics/orders": ["Publish a record"],
     "/topics/orders/0/0": ["Publish again"],
-    "/groups/billing": ["/move", "/replay", "/parked"],
+    "/topics/orders/0/0/trail": ["/discard"],
+    "/groups/billing": ["/move", "/replay", "/parked", "/cancel"],
     "/dead-letters/dead": ["/redrive", "/discard"],
     "/dead-letters/dead/0/0": ["/redrive", "/discard"],
     "/routing": ["salaries"],
@@ -76,10 +78,13 @@ async def test_only_a_reader_of_the_topic_sees_the_key_and_the_value_of_a_stuck_
         bus = cluster.admin
         await cluster.topics("orders")
         await bus.publish("orders", "secret-value", key="secret-key")
+        await bus.publish_later("orders", "later", delay=3600, name="soon")
         async with bus.join("billing", GroupDefinition(topics=["orders"])) as member:
             await (await anext(aiter(member))).park(error="wait")
         for grant in ("manage group:billing", "consume group:billing"):
             await cluster.allow("ada", grant)
+        # `group retries` prints this count.
+        assert await delayed_of_group(await cluster.as_("ada"), ["orders"]) == DelayedOfGroup()
         address, ca = cluster.broker.address_of(Port.TLS), cluster.folder / "tls" / "ca.crt"
         async with serve(address, tls=True, ca=ca) as http:
             for identity in ("admin", "ada"):
@@ -87,6 +92,9 @@ async def test_only_a_reader_of_the_topic_sees_the_key_and_the_value_of_a_stuck_
                 group = (await http.get("/groups/billing")).text
                 questions = re.findall(r'href="(/groups/billing/[^"]*discard[^"]*)"', group)
                 assert len(questions) == 2
+                assert ("Delayed records" in group) == (identity == "admin")
+                question = (await http.get("/routing/timers/cancel?topic=orders&name=soon")).text
+                assert ("If this is a task of Celery" in question) == (identity == "ada")
                 for path in ("/groups/billing", *questions):
                     page = (await http.get(html.unescape(path))).raise_for_status().text
                     assert ["secret-key" in page, "secret-value" in page] == [identity == "admin"] * 2, path

@@ -31,6 +31,10 @@ def make_app(address, folder, **options):
             time.sleep(0.05)
         Path(folder, f"done-{name}").touch()
 
+    @app.task(name="mail", shared=False, bind=True)
+    def mail(self, address, password):
+        raise self.retry(countdown=900 if self.request.retries else 0, argsrepr=self.request.argsrepr)
+
     @app.task(name="crash", shared=False)
     def crash():
         os.kill(os.getpid(), signal.SIGKILL)
