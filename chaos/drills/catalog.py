@@ -37,6 +37,7 @@ ORDER = (
     "retry-storm",
     "reconnect-storm",
     "many-clients",
+    "fleet",
     "wiped-node",
     "two-disks-lost",
     "delivery",

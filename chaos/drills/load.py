@@ -68,6 +68,7 @@ class Load:
         self.acks: list[tuple[float, float]] = []
         self.publishers: list[Publisher] = []
         self.members: list[Member] = []
+        self.seed = seed
         self.random = random.Random(seed)
         self._endpoints = endpoints
         self._discover = discover

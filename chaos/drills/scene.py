@@ -164,6 +164,7 @@ class Scene:
         violations: what the drill itself found wrong; see ``require``.
         facts: shown behind the result, by name.
         curves: plots for the report.
+        led_terms: the terms that have had a leader so far.
     """
 
     def __init__(
@@ -181,6 +182,7 @@ class Scene:
         self.violations: list[Violation] = []
         self.facts: dict[str, object] = {}
         self.curves: list[Curve] = []
+        self.led_terms: set[int] = set()
         #: Log tails of the brokers, taken around faults: (time, node, text).
         self.logs: list[tuple[float, str, str]] = []
         #: The time of the last reported step.

@@ -107,7 +107,7 @@ async def perform(
                 )
                 scene = Scene(target, load, outcome.history, directory, say)
                 watch = Watch(target.endpoints, outcome.history, load.now)
-                outcome.seen = watch.seen
+                outcome.seen, scene.led_terms = watch.seen, watch.led_terms
                 watch.start()
                 try:
                     await load.start()

@@ -21,10 +21,12 @@ class Watch:
 
     Attributes:
         seen: (time, node, term) of every look at a node that said it leads: the bands of the report.
+        led_terms: the terms in which any broker has named a leader, even one that was too busy to answer.
     """
 
     def __init__(self, endpoints: Mapping[str, str], history: History, now: Callable[[], float]) -> None:
         self.seen: list[tuple[float, str, int]] = []
+        self.led_terms: set[int] = set()
         self._endpoints = endpoints
         self._history = history
         self._now = now
@@ -59,6 +61,8 @@ class Watch:
                     status = await stub.GetStatus(cluster_pb2.GetStatusRequest(), timeout=_PATIENCE_SECONDS)
                 except grpc.aio.AioRpcError:
                     status = None  # down, paused or cut off: that is what drills are about
+                if status is not None and status.leader_id:
+                    self.led_terms.add(status.term)
                 if status is not None and status.role == cluster_pb2.ROLE_LEADER:
                     self._leads(node, status.term)
                 await asyncio.sleep(_INTERVAL_SECONDS)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from holdfast.chaos import released
 from holdfast.chaos.cgroups import Limits
+from holdfast.chaos.drills.variables import read_number, read_steps
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import InvalidArgumentError
 
 _LOWEST_LEVEL = released.LEVEL_OF[released.FIRST_STABLE]
 
@@ -33,16 +34,7 @@ def read_options(variables: Mapping[str, str], steps: Collection[str]) -> Option
     Raises:
         InvalidArgumentError: a variable has a wrong value.
     """
-
-    def number(name: str, default: int, lowest: int, highest: int = 10**9) -> int:
-        text = variables.get(name) or str(default)
-        if not (text.isdecimal() and lowest <= int(text) <= highest):
-            raise InvalidArgumentError(f"{name} is {text!r}; give a whole number from {lowest} to {highest}")
-        return int(text)
-
-    chosen = variables.get("DRILL_STEPS", "").replace(",", " ").split() or steps
-    if unknown := [name for name in chosen if name not in steps]:
-        raise InvalidArgumentError(f"DRILL_STEPS names {unknown[0]!r}; the steps are {', '.join(steps)}")
+    number = partial(read_number, variables)
     upgrades = bool(number("DRILL_UPGRADE", 1, 0, 1))
     highest = LATEST if upgrades else max(released.OF_LEVEL)
     cgroup = variables.get("DRILL_CGROUP")
@@ -53,6 +45,6 @@ def read_options(variables: Mapping[str, str], steps: Collection[str]) -> Option
         limits=Limits(number("DRILL_MEMORY_MIB", 512, 128) << 20),
         level=number("DRILL_LEVEL", highest, _LOWEST_LEVEL, highest),
         upgrades=upgrades,
-        steps=tuple(name for name in steps if name in chosen),
+        steps=read_steps(variables, steps),
         cgroup=Path(cgroup) if cgroup else None,
     )

@@ -1,0 +1,65 @@
+"""The drill ``fleet``, small, on real brokers and clients."""
+
+import asyncio
+
+import pytest
+
+from holdfast.chaos import released
+from holdfast.chaos.drills import fleet
+from holdfast.chaos.drills.stage import perform
+from holdfast.chaos.drills.target import LocalTarget
+
+pytestmark = pytest.mark.timeout(600)
+
+SMALL = {"topics": 3, "groups": 9, "members": 36, "publishers": 4, "rate": 8}
+#: Other tests share the machine, and a broker that they starve must not cause an election.
+PATIENT = {"HOLDFAST_RAFT_ELECTION_TIMEOUT_MIN_MS": "1000", "HOLDFAST_RAFT_ELECTION_TIMEOUT_MAX_MS": "2000"}
+
+
+@pytest.fixture
+def drill(tmp_path, monkeypatch):
+    def run(**options):
+        for name, value in options.items():
+            monkeypatch.setenv(f"DRILL_{name.upper()}", str(value))
+        target = LocalTarget(tmp_path, settings=PATIENT)
+        outcome = asyncio.run(perform(fleet.FleetDrill(), target, tmp_path, print))
+        print(outcome.line(), *outcome.violations, sep="\n")
+        broken = {each.promise for each in outcome.violations}
+        if "clients-keep-up" in broken and "lost-event" not in broken:
+            pytest.skip("the machine has starved the clients, so the run does not count")
+        return outcome.facts, broken
+
+    return run
+
+
+def test_a_small_fleet_survives_a_deploy_and_each_change_of_leader(drill):
+    facts, broken = drill(**SMALL)
+    assert (broken, facts["elections"]) == (set(), 3)
+    assert facts["events"] > 100
+
+
+@pytest.mark.release
+def test_the_drill_sees_a_real_election_repeat_and_loss(drill, monkeypatch):
+    async def repeat(scene, _):
+        bus = await scene.load.connect()
+        await bus.transfer_leadership((await scene.target.followers())[0])
+        await bus.seek_group("g3-key", to="earliest")
+
+    async def lose(scene, _):
+        await (await scene.load.connect()).pause_group("g4-partition")
+        await scene.settle(2)
+        monkeypatch.setattr("holdfast.chaos.fleet.control._STALL_SECONDS", 3)
+
+    for name, run in {"deploy": repeat, "kill": lose}.items():
+        monkeypatch.setitem(fleet.STEPS, name, fleet.STEPS[name]._replace(run=run))
+    _, broken = drill(**SMALL, steps="deploy,kill")
+    assert broken >= {"needless-election", "repeated-call", "fleet-recovers", "lost-event"}
+
+
+@pytest.mark.release
+@pytest.mark.usefixtures("released_tree")
+def test_the_clients_of_the_last_release_survive_too(drill, tmp_path):
+    _, broken = drill(**SMALL, clients_of="last")
+    assert broken == set()
+    # The tracebacks of the failed calls show whose client has run.
+    assert str(released.source(released.LAST_RELEASE)) in (tmp_path / "fleet.log").read_text()

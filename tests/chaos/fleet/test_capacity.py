@@ -1,0 +1,28 @@
+"""The search for a fleet's highest rate."""
+
+import pytest
+
+from holdfast.chaos.fleet.capacity import Trial, find_capacity
+from holdfast.errors import FailedPreconditionError
+
+
+def machine(*, brokers=1e9, clients=1e9):
+    """Return trials in which the brokers or the clients fall behind above these rates."""
+
+    async def attempt(rate):
+        return Trial(
+            rate, 100, 0.01, p99=0.1 if rate <= brokers else 1.0, lag=0.1 if rate <= clients else 1.0
+        )
+
+    return attempt
+
+
+@pytest.mark.parametrize("limit", [7, 49, 50, 170, 3_000])
+@pytest.mark.parametrize("part", ["brokers", "clients"])
+async def test_the_search_ends_just_below_the_limit(part, limit):
+    assert limit / 1.1 <= (await find_capacity(machine(**{part: limit}), 1.1)).rate <= limit
+
+
+async def test_the_search_gives_up_if_no_rate_is_sustained():
+    with pytest.raises(FailedPreconditionError, match="too large for this machine"):
+        await find_capacity(machine(brokers=0), 1.1)
