@@ -13,6 +13,7 @@ BENCHMARKS = {
     "compare": ("compare.command", "Holdfast beside other systems"),
     "handlers": ("handlers.command", "handlers with various options, beside FastStream on NATS"),
     "service": ("service.command", "outbox, relay and once=, beside Procrastinate, PgQueuer and Celery"),
+    "fleet": ("fleet.command", "single events over 100 topics for 600 members, beside NATS"),
     "check": ("compare.check", "this checkout beside the last release"),
     "growth": ("growth.command", "a long log, 1,000 partitions, and a network that drops all packets"),
     "archive": ("archive", "a history of ten times the quota, and the speed of archiving and cold reads"),

@@ -17,7 +17,6 @@ import argparse
 import asyncio
 import statistics
 import sys
-import tempfile
 import time
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
@@ -29,18 +28,15 @@ import uvloop
 
 import holdfast
 from benchmarks.compare.runner import rotated
-from benchmarks.compare.table import OURS, number
+from benchmarks.compare.table import number
 from benchmarks.harness import calibration
 from benchmarks.options import Option, parse_options, refuse
-from benchmarks.peers.catalog import cluster_class, make_client
-from benchmarks.peers.holdfast import Cluster as HoldfastCluster
+from benchmarks.peers.catalog import make_client
 from benchmarks.peers.system import Client, Cluster
+from benchmarks.rivals import AGAINST, ALONE, PEER, TITLES, choose_systems, running
 from benchmarks.usage import processor_seconds
-from holdfast.chaos import released
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 
-PEER, RELEASE = "nats-fsync", "release"
-_TITLES = {OURS: "Holdfast", RELEASE: "the release", PEER: "NATS"}
 _PATIENCE_SECONDS = 60
 #: Each caller makes this many calls before the measured time, in which it joins the group.
 _WARM_UP_CALLS = 3
@@ -191,18 +187,11 @@ async def measure(side: Side, pids: Sequence[int], topic: str, row: Row, seconds
 
 async def _run_system(system: str, release: Path | None, options: argparse.Namespace) -> dict[str, Figures]:
     figures = {}
-    with tempfile.TemporaryDirectory(prefix="holdfast-bench-") as directory:
-        folder = Path(directory)
-        cluster = HoldfastCluster(folder, release) if system == RELEASE else cluster_class(system)(folder)
-        try:
-            await cluster.start()
-            pids = [pid for node in cluster.pids() for pid in node]
-            async with _side(system, cluster) as side:
-                for name in options.only:
-                    figures[name] = await measure(side, pids, f"row-{name}", ROWS[name], options.seconds)
-                    print(f"{system}, {name}: {number(figures[name].records_per_second)}", file=sys.stderr)
-        finally:
-            await cluster.stop()
+    async with running(system, release) as cluster, _side(system, cluster) as side:
+        pids = [pid for node in cluster.pids() for pid in node]
+        for name in options.only:
+            figures[name] = await measure(side, pids, f"row-{name}", ROWS[name], options.seconds)
+            print(f"{system}, {name}: {number(figures[name].records_per_second)}", file=sys.stderr)
     return figures
 
 
@@ -225,7 +214,7 @@ def table(medians: Mapping[tuple[str, str], Figures], names: Sequence[str]) -> l
     ]
     for name in names:
         peer = medians.get((name, PEER))
-        for system, title in _TITLES.items():
+        for system, title in TITLES.items():
             if (own := medians.get((name, system))) is not None:
                 speed, micros, entries = own
                 ratio = "-" if peer is None else number(speed / peer.records_per_second)
@@ -243,26 +232,11 @@ def table(medians: Mapping[tuple[str, str], Figures], names: Sequence[str]) -> l
 
 OPTIONS = (
     Option("--only", list(ROWS), nargs="+", choices=ROWS, metavar="ROW", help=f"of {', '.join(ROWS)}"),
-    Option("--alone", action="store_true", help="leave out NATS"),
-    Option(
-        "--against",
-        nargs="?",
-        const=released.LAST_RELEASE,
-        metavar="COMMIT",
-        help="also measure the brokers of a commit; without a value, those of the last release",
-    ),
+    ALONE,
+    AGAINST,
     Option("--rounds", 3, quick=1, help="repetitions"),
     Option("--seconds", 1.5, quick=0.1, help="the measured time of each row"),
 )
-
-
-def _require_peer() -> None:
-    try:
-        missing = cluster_class(PEER).missing()
-    except ImportError as error:
-        refuse(f"{error}; run .venv/bin/pip install -e '.[bench]', or pass --alone")
-    if missing:
-        refuse(f"pass --alone, or install {missing}")
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -270,13 +244,7 @@ def main(arguments: Sequence[str]) -> int:
     options = parse_options(__doc__, OPTIONS, arguments)
     if options.rounds < 1 or options.seconds <= 0:
         refuse("--rounds and --seconds must be positive")
-    if not options.alone:
-        _require_peer()
-    try:
-        release = released.source(options.against) if options.against else None
-    except released.MissingReleaseError as error:
-        refuse(str(error))
-    systems = [OURS, *([RELEASE] if release else []), *([] if options.alone else [PEER])]
+    systems, release = choose_systems(options)
     try:
         with unwinding():
             medians = uvloop.run(_run(systems, release, options))

@@ -18,6 +18,7 @@ PARTS = {
     "handlers": ["--alone", "--only", "once-by-key", "latency"],
     "service": ["--only", "tutorial", "batched"],
     "receive": ["--alone", "--only", "1x1", "8x10"],
+    "fleet": ["--alone"],
     "growth": ["--only=partitions", "--seconds=0.05"],
     "costly-conditions": ["--only=small lists"],
 }

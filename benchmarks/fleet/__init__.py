@@ -1,0 +1,1 @@
+"""The benchmark of a fleet. Its workload is in ``chaos/fleet``."""
