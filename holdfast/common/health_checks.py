@@ -6,3 +6,5 @@ LIVENESS = "liveness"
 #: This check passes if the broker votes, has caught up and reaches the other voters. While it passes, it is
 #: safe to stop another broker.
 READINESS = "readiness"
+#: The ``problem`` in a broker's health begins with these words if its call has timed out.
+TIMED_OUT = "no answer within"

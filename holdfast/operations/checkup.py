@@ -33,6 +33,7 @@ from holdfast.operations.outboxes import of_outboxes
 from holdfast.operations.pauses import LONG_PAUSE, of_long_pauses, pauses_of
 from holdfast.operations.readings import of_readings
 from holdfast.operations.refused_publishes import of_refused_publishes
+from holdfast.operations.saturation import is_leader_silent, of_saturation
 from holdfast.operations.sites import of_sites
 from holdfast.text.shell import command
 
@@ -78,9 +79,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         UnavailableError: no broker answered.
     """
     checks, now = _Checks(bus, timeout), bus.clock.now()
-    health, history, behind, failing = await asyncio.gather(
-        checks.attempt(bus.cluster_health()),
-        checks.attempt(bus.activity()),
+    (health, activity, is_silent), behind, failing = await asyncio.gather(
+        checks.brokers(),
         checks.attempt(bus.summary(limit=max(2 * limit, _EXAMINED), timeout=timeout)),
         checks.attempt(bus.summary(failures_only=True, limit=limit, timeout=timeout)),
     )
@@ -95,6 +95,10 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     diagnoses: dict[str, GroupDiagnosis] = {}
     if health.leader_id is None:
         checks.failures.append("Stuck records, routes and tokens cannot be checked without a leader.")
+    elif is_silent:
+        checks.failures.insert(
+            0, "Stuck records, routes and tokens cannot be checked until the leader answers."
+        )
     else:
         diagnoses = await checks.diagnoses(_troubled(failing, behind))
         # Brokers before release 0.8 do not count stuck records, so all their groups are examined.
@@ -107,16 +111,18 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
             checks.listed(checks.archive(health.info.level)),
         )
         unseen = await checks.listed(checks.unseen()) if whole else []
-    activity = Activity() if isinstance(history, HoldfastError) else history
-    groups = await checks.listed(bus.groups(timeout=timeout)) if health.leader_id is not None else []
+    has_leader = health.leader_id is not None and not is_silent
+    groups = await checks.listed(bus.groups(timeout=timeout)) if has_leader else []
     pauses = pauses_of(groups or (behind.groups if isinstance(behind, Summary) else ()))
     on_time = _on_time(diagnoses)
     space = space_of(health, activity)
     expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
-    found = [*findings.of_cluster(health, activity, expiry, now), *findings.of_replication(health)]
+    found = [*findings.of_cluster(health, activity, expiry, now, is_leader_silent=is_silent)]
+    found += findings.of_replication(health)
     found += islice(findings.of_last_tokens(tokens, expiry, now), limit)
     found += of_space(health, activity, space)
     found += [
+        *of_saturation(health, activity, is_silent=is_silent),
         *of_disk_speed(health, activity, now),
         *of_slow_leader(health),
         *islice(filter(None, map(_outage, diagnoses.values())), 2 * limit),
@@ -182,6 +188,19 @@ class _Checks:
         except HoldfastError as error:
             self.failures.append(error.message)
             return error
+
+    async def brokers(self) -> tuple[ClusterHealth | HoldfastError, Activity, bool]:
+        """Return the brokers' health and activity, and whether their leader is silent."""
+        # Ask again if the leader is silent, because the followers may be about to replace a frozen leader.
+        for _ in range(2):
+            health, history = await asyncio.gather(
+                self.attempt(self._bus.cluster_health()), self.attempt(self._bus.activity())
+            )
+            activity = Activity() if isinstance(history, HoldfastError) else history
+            asks_all = self._bus.options.discover
+            if isinstance(health, HoldfastError) or not is_leader_silent(health, activity, asks_all=asks_all):
+                return health, activity, False
+        return health, activity, True
 
     async def listed(self, call: Awaitable[list[_T]]) -> list[_T]:
         result = await self.attempt(call)

@@ -108,9 +108,14 @@ def of_last_tokens(tokens: Iterable[TokenInfo], first: Expiry | None, now: datet
 
 
 def of_cluster(
-    health: ClusterHealth, activity: Activity, expiry: Expiry | None, now: datetime
+    health: ClusterHealth,
+    activity: Activity,
+    expiry: Expiry | None,
+    now: datetime,
+    *,
+    is_leader_silent: bool = False,
 ) -> Iterator[Finding]:
-    """Yield the findings about brokers, elections and credentials."""
+    """Yield the findings about brokers, elections and credentials. A silent leader has its own finding."""
     status = command("cluster status")
     if health.problem:
         title = (
@@ -122,6 +127,8 @@ def of_cluster(
             "no_cluster", "bad", title, health.problem[0].upper() + health.problem[1:], command=status
         )
     for broker in health.brokers:
+        if is_leader_silent and broker.node_id == health.leader_id:
+            continue
         # Skip the unfenced brokers of a lost site, because the finding "unfenced" reports them.
         if broker.info is None and broker.node_id not in health.info.unfenced:
             risk = " The next failure stops writes." if health.may_fail == 0 else ""

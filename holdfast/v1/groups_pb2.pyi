@@ -76,6 +76,8 @@ class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOTTLENECK_FAILING: _ClassVar[Bottleneck]
     BOTTLENECK_RATE_LIMIT: _ClassVar[Bottleneck]
     BOTTLENECK_PAUSED: _ClassVar[Bottleneck]
+    BOTTLENECK_LEADER: _ClassVar[Bottleneck]
+    BOTTLENECK_RECEIVER_LIMIT: _ClassVar[Bottleneck]
 RESOLUTION_UNSPECIFIED: Resolution
 RESOLUTION_RETRY: Resolution
 RESOLUTION_DEAD_LETTER: Resolution
@@ -126,6 +128,8 @@ BOTTLENECK_DELIVERY: Bottleneck
 BOTTLENECK_FAILING: Bottleneck
 BOTTLENECK_RATE_LIMIT: Bottleneck
 BOTTLENECK_PAUSED: Bottleneck
+BOTTLENECK_LEADER: Bottleneck
+BOTTLENECK_RECEIVER_LIMIT: Bottleneck
 
 class Group(_message.Message):
     __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics", "position", "warnings", "skipped_letters", "paused_at_us")

@@ -61,6 +61,7 @@ from holdfast.rpc.runtime.loading import THREADS
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.services.monitoring.activity import ActivityService
+from holdfast.rpc.services.monitoring.busy_groups import MAX_BUSY_GROUPS
 from holdfast.rpc.services.monitoring.readings import Reading
 from holdfast.rpc.settings import MIB, Settings
 from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
@@ -505,6 +506,8 @@ class Broker:
             status_waiting=len(node.leader_waits),
             spent_turns=node.pacer.spent_turns,
             stalls=0 if self._watchdog is None else self._watchdog.stalls,
+            loop_lag_s=node.loop_lag.seconds,
+            busy_groups=activity.readings.busy_groups.ranking[:MAX_BUSY_GROUPS] if gauges.is_leader else (),
             read_wait_s=waits.read_s,
             reads=waits.reads,
             large_write_s=waits.large_write_s,

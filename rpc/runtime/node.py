@@ -24,6 +24,7 @@ from holdfast.rpc.forwarding.leader_call import LeaderCall
 from holdfast.rpc.node.bridge import EngineBridge, Outcome
 from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.leader_waits import LeaderWaits
+from holdfast.rpc.node.loop_lag import LoopLag
 from holdfast.rpc.node.schema_cache import SchemaCache
 from holdfast.rpc.node.topic_cache import TopicCache
 from holdfast.rpc.node.topology import Topology
@@ -100,6 +101,7 @@ class Node:
         self.settings, self.topology, self.version, self.connect = settings, topology, version, connect
         self.store, self.bridge, self.engine, self.clock = store, bridge, engine, clock
         self.started = clock.monotonic()
+        self.loop_lag = LoopLag()
         self.events = events
         self.logged_events = logged = logged_events or events
         #: This counts a refused publish by reason and topic. It does nothing until monitoring replaces it.

@@ -152,6 +152,8 @@ class BrokerGauges:
     status_waiting: int = 0
     spent_turns: int = 0
     stalls: int = 0
+    loop_lag_s: float = 0.0
+    busy_groups: Collection[tuple[str, float]] = ()
     dropped_entries: int = 0
     read_wait_s: float = 0.0
     reads: int = 0
@@ -430,6 +432,19 @@ GAUGES = (
         (),
         lambda g: (((), g.cpu_seconds),),
         counts=True,
+    ),
+    _one(
+        "holdfast.process.loop_lag",
+        "s",
+        "Median time by which the event loop ran a timer late in the last minute; saturated from 0.015",
+        lambda g: g.loop_lag_s,
+    ),
+    Gauge(
+        "holdfast.busy_group.delivery_rate",
+        "{delivery}",
+        "Deliveries per second of the five busiest groups; only while the leader's event loop is saturated",
+        ("group",),
+        lambda g: [((group,), rate) for group, rate in g.busy_groups],
     ),
     Gauge(
         "holdfast.process.stalls",

@@ -10,6 +10,7 @@ from holdfast.cluster.group_definition import MAX_PATTERNS, MAX_TOPICS
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.names import MAX_NAME
 from holdfast.cluster.state.limits import limits_of
+from holdfast.rpc.settings import Delivery
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference" / "limits.md").read_text()
 
@@ -62,3 +63,10 @@ def test_every_number_is_the_one_that_is_enforced() -> None:
 
 def test_the_length_of_names_is_the_one_that_is_enforced() -> None:
     assert f"have 1 to {MAX_NAME} letters" in PAGE
+
+
+def test_the_limits_of_a_broker_are_its_defaults() -> None:
+    shown = dict(re.findall(r"^\| `delivery\.(\w+)` \| [^|]+ \| ([\d,]+) \|", PAGE, re.MULTILINE))
+    assert shown == {
+        name: f"{getattr(Delivery(), name):,}" for name in ("max_sessions", "max_receivers_per_group")
+    }

@@ -13,7 +13,13 @@ from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state import reshape
 from holdfast.common.feature_levels import STORED_LEASES
-from holdfast.errors import HoldfastError, InvalidArgumentError, LimitExceededError, StorageFullError
+from holdfast.errors import (
+    HoldfastError,
+    InvalidArgumentError,
+    LimitExceededError,
+    OverloadedError,
+    StorageFullError,
+)
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.services.consume import receive_call
 from tests.support.sim_callers import ReceiveStage
@@ -360,6 +366,18 @@ def test_the_call_for_which_the_last_allowed_receiver_joins_is_not_refused(scene
 
 
 # -- what an operator sees -----------------------------------------------------------------
+
+
+def test_the_limit_of_receivers_is_named_and_is_no_lack_of_workers(scene):
+    scene.configure(max_receivers_per_group=3)
+    scene.fill(20, "none", ack_timeout=60)
+    for expected in ("workers", "workers", "receiver limit"):
+        scene.receive(1)
+        found = scene.do(lambda bus: bus.diagnose_group("g"))
+        assert (found.bottleneck, found.more_workers_help) == (expected, expected == "workers")
+    assert "delivery.max_receivers_per_group" in found.in_words()
+    with pytest.raises(OverloadedError, match=r"delivery\.max_receivers_per_group"):
+        scene.receive(1)
 
 
 @pytest.mark.parametrize("ordering", ["key", "none"])

@@ -24,6 +24,11 @@ def found(bottleneck: str, **fields: object) -> GroupDiagnosis:
     ("diagnosis", "words"),
     [
         (found("NONE"), "no record waits for a worker"),
+        (
+            found("LEADER"),
+            "more workers would not help: 1,200 records wait, and the leader cannot keep up; "
+            "`holdfast doctor` names the busiest groups",
+        ),
         (found("NO_MEMBERS"), "1,200 records wait, and the group has no members: start a worker"),
         (
             found("WORKERS", records_per_second=20, seconds_per_record=0.4),

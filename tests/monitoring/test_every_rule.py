@@ -65,6 +65,7 @@ OVERDUE, MEMBERS = f"group_overdue_seconds{PARTITION}", f"group_members{GROUP}"
 STUCK, RUNNING, LAG = (f"group_{name}{PARTITION}" for name in ("stuck", "running", "lag"))
 ACKS, AGE = f"settle_acks_total{GROUP}", f"group_lag_seconds{PARTITION}"
 PAUSED = f"group_paused_seconds{GROUP}"
+LOOP_LAG = "process_loop_lag_seconds"
 BUCKET = 'publish_duration_seconds_bucket{{le="{}"}}'.format
 UNNAMED, SHOP, REPORTS, OWN_UNNAMED, OWN_SHOP, OWN_REPORTS = (
     f'outbox_{metric}_seconds{{table="o"{database}}}'
@@ -97,6 +98,7 @@ INCIDENTS = {
     "PublishSlow": Situation(
         counted={BUCKET(0.5): 0, BUCKET(1): total(1), BUCKET("+Inf"): total(1)}, minutes=5
     ),
+    "LeaderSaturated": Situation({LOOP_LAG: during(0.04, 0.001)}),
     "BacklogFull": Situation({'topic_backlog_used{group="g",topic="t"}': during(1)}),
     "GroupWithoutMembers": Situation({OVERDUE: age, MEMBERS: during(0, 1)}, STANDS),
     "GroupStandsStill": Situation({OVERDUE: age, MEMBERS: 1}, STANDS),
@@ -168,6 +170,8 @@ HEALTHY = {
         {PAUSED: 23 * 3600, STUCK: 1, MEMBERS: 0, 'named_replay_waiting{replay="r",group="g"}': 1}
     ),
     "an election": Situation(),
+    "a new leader is behind for three minutes": Situation({LOOP_LAG: lambda now: 0 <= now - ELECTION < 240}),
+    "a saturated follower": Situation(n3={LOOP_LAG: 0.04}),
     "a polled group works off a backlog": Situation({OVERDUE: 200, MEMBERS: 0}, WORKS),
     "half of the delayed records": Situation({'timers_waiting{topic="t"}': 500_000}),
     "a broker keeps an old report of an outbox": Situation(

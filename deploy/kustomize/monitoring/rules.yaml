@@ -234,6 +234,24 @@ spec:
             description: 'Move other work off the disks and processors of the brokers, and check the network between them.'
             runbook_url: docs/operate/on-call.md#holdfastpublishslow
 
+        # The lag is the median of a minute, so a burst, such as the members' return after an election, does not count.
+        - alert: HoldfastLeaderSaturated
+          expr: >-
+            max by (namespace) (holdfast_process_loop_lag_seconds and holdfast_leader == 1) >= 0.015
+            or max by (namespace) (holdfast:held_alerts{alertname="HoldfastLeaderSaturated"})
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: 'The leader cannot keep up, because its event loop is saturated'
+            description: >-
+              {{ with printf "sort_desc(holdfast_busy_group_delivery_rate{namespace=%q})" $labels.namespace | query -}}
+              The busiest groups, in deliveries a second:
+              {{- range $at, $it := . }}{{ if $at }},{{ end }} {{ $it.Labels.group }} ({{ printf "%.1f" $it.Value }}){{ end }}.
+              {{ end -}}
+              More workers or brokers would not help. Publish in batches, let fewer groups read the busy topics,
+              give the leader a faster core of its own, or move some topics to another cluster.
+            runbook_url: docs/operate/on-call.md#holdfastleadersaturated
+
         - alert: HoldfastBacklogFull
           expr: >-
             max by (namespace, group, topic) (holdfast_topic_backlog_used) >= 1

@@ -29,6 +29,8 @@ Bottleneck: TypeAlias = Literal[
     "delivery",
     "failing",
     "paused",
+    "leader",
+    "receiver limit",
     "unknown",
 ]
 RecordStatus: TypeAlias = Literal["running", "waiting", "retrying", "stuck"]
@@ -54,6 +56,8 @@ class GroupDiagnosis:
             * "delivery": records are in transit. If this lasts, the brokers or the network are too slow.
             * "failing": most of the latest calls have failed.
             * "paused": the group has been paused since ``paused_at``, whether or not records wait.
+            * "leader": the leader cannot keep up, because its event loop is saturated.
+            * "receiver limit": callers of ``receive`` have reached ``delivery.max_receivers_per_group``.
             * "unknown": the broker is of a later release.
         lag: the number of unsettled records.
         waiting: the unsettled records that no handler is working on, including prefetched ones.
@@ -171,6 +175,8 @@ _BOTTLENECKS: dict[int, Bottleneck] = {
     groups_pb2.BOTTLENECK_FAILING: "failing",
     groups_pb2.BOTTLENECK_RATE_LIMIT: "rate limit",
     groups_pb2.BOTTLENECK_PAUSED: "paused",
+    groups_pb2.BOTTLENECK_LEADER: "leader",
+    groups_pb2.BOTTLENECK_RECEIVER_LIMIT: "receiver limit",
 }
 RECORD_STATUSES: dict[int, RecordStatus] = {
     groups_pb2.RECORD_STATUS_RUNNING: "running",
@@ -279,6 +285,15 @@ def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
             return f"{waiting} {wait}, but members ask for none: they are paused, or a breaker is open"
         case "delivery":
             return f"{waiting} {wait}, although slots are free; if it stays so, brokers or network are slow"
+        case "leader":
+            return (
+                f"{waiting} {wait}, and the leader cannot keep up; `holdfast doctor` names the busiest groups"
+            )
+        case "receiver limit":
+            return (
+                f"{waiting} {wait}, but no further call of Receive may hold records; let each call take more "
+                "records, or raise the brokers' setting delivery.max_receivers_per_group"
+            )
     return (
         f"{waiting} {wait}; the broker is of a later release, and names a cause that this one does not know"
     )

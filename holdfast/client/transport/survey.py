@@ -14,7 +14,7 @@ from grpc_health.v1 import health_pb2
 from holdfast.client.model.cluster_health import Node, StatusView, view_of
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.first_call import first_call
-from holdfast.common.health_checks import READINESS
+from holdfast.common.health_checks import READINESS, TIMED_OUT
 from holdfast.errors import HoldfastError, UnavailableError
 from holdfast.v1 import cluster_pb2
 from holdfast.v1.methods import Cluster, Method
@@ -140,7 +140,9 @@ class Survey:
         if error.metadata.get("fault") == "tls":
             return error.message.removeprefix(f"broker {address}: ")
         if failure.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-            return f"no answer within {self._timeout:g} s"
+            return f"{TIMED_OUT} {self._timeout:g} s"
+        if "connection attempt timed out" in details:
+            return f"{TIMED_OUT} the time to connect"
         if "onnection refused" in details or "failed to connect" in details:
             return "connection refused"
         if "resolving" in details or "resolution" in details:

@@ -127,7 +127,8 @@ class ReceiveCall:
             if now >= until and is_full:
                 most = self._settings.max_receivers_per_group
                 raise OverloadedError(
-                    f"{most} calls have records of group {self._request.group!r}: settle some first"
+                    f"{most} calls have records of group {self._request.group!r}: settle some first, "
+                    "or raise the brokers' setting delivery.max_receivers_per_group"
                 )
             if now >= until and self._may_give_up(now - until):
                 return self._empty_response()

@@ -50,8 +50,11 @@ class GroupDiagnosisService(Service):
     def _look(self, name: str) -> groups_pb2.Diagnosis:
         live = self._node.groups.host().live
         group = live.groups.get(name)
+        is_saturated = self._node.loop_lag.is_saturated
         with self._store.read() as reader:
-            found = diagnose(reader, name, group, live.now, self._bridge.stamp_us())
+            found = diagnose(
+                reader, name, group, live.now, self._bridge.stamp_us(), is_saturated=is_saturated
+            )
             if found.paused_at_us:
                 found.holding_members.extend(holding_members(reader, name, live.groups, MAX_NAMED))
         found.retention_used.update(

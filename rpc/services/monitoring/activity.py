@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
+from itertools import islice
 
 from holdfast.cluster.results import Progress, Role
 from holdfast.cluster.state.totals import read_totals
 from holdfast.common.missed import recent_loss_in_words
 from holdfast.common.outboxes import FORBIDDEN_TOPICS
+from holdfast.common.tasks import cancel
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.errors import HoldfastError
 from holdfast.rpc.access.policy import PUBLISH_SOMEWHERE, Need
@@ -19,6 +21,7 @@ from holdfast.rpc.access.rules import Free, administer
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.service import page_limit
+from holdfast.rpc.services.monitoring.busy_groups import MAX_BUSY_GROUPS
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.services.monitoring.disk_waits import DiskWaits
 from holdfast.rpc.services.monitoring.group_history import GroupHistory
@@ -68,7 +71,7 @@ class ActivityService(Service):
         self._group_history = GroupHistory(MAX_SAMPLES)
         self._elections: deque[pb.Election] = deque(maxlen=MAX_ELECTIONS)
         self._certificate_expiry: Callable[[], datetime] | None = None
-        self._sampling: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
 
     def start(
         self,
@@ -82,19 +85,20 @@ class ActivityService(Service):
             more: yields the readings of the broker's other parts.
         """
         self._disk = DiskWaits(waits)
-        self._sources = self.readings.read, self._disk.read, self._refused.totals, more
+        self._sources = self.readings.read, self._disk.read, self._refused.totals, self._settling, more
         self._node.count_refusal = self._refused.count
         self._certificate_expiry = certificate_expiry
         self._bridge.on_propose = self._commits.watch
         self._bridge.listen(self._note_leader)
         self._note_leader(self._bridge.progress)
-        self._sampling = asyncio.create_task(self._keep_sampling(), name="holdfast-activity")
+        self._tasks = [
+            asyncio.create_task(self._keep_sampling(), name="holdfast-activity"),
+            asyncio.create_task(self._node.loop_lag.watch(), name="holdfast-loop-lag"),
+        ]
 
     async def close(self) -> None:
         """Stop taking samples."""
-        if self._sampling is not None:
-            self._sampling.cancel()
-            await asyncio.gather(self._sampling, return_exceptions=True)
+        await cancel(self._tasks)
 
     async def sample(self) -> None:
         """Add one sample to the history.
@@ -103,6 +107,7 @@ class ActivityService(Service):
             DamagedRowError: a row is damaged on this broker.
         """
         self._disk.sample()
+        self.readings.busy_groups.sample(self._clock.monotonic(), ranks=self._node.loop_lag.is_saturated)
         await self._refresh()
         await self._look_at_retention()
         self.readings.look()
@@ -148,6 +153,16 @@ class ActivityService(Service):
             return []
         samples = self._group_history.samples(request.group, [each.time_us for each in self._samples])
         return [sample for sample in samples if sample.time_us > request.after_us]
+
+    def _settling(self) -> Iterator[Reading]:
+        """Yield a follower's view of the busiest groups, in case the leader is too busy to answer."""
+        if self._bridge.progress.role is Role.FOLLOWER:
+            scanner = self._group_scan
+            ranked = sorted(filter(scanner.rate, scanner.scan.found), key=scanner.rate, reverse=True)
+            shown = (name for name in ranked if self._policy.may(Need(None, "group", name)))
+            yield from (
+                ("settling_group", name, scanner.rate(name)) for name in islice(shown, MAX_BUSY_GROUPS)
+            )
 
     def _relay_readings(self) -> list[pb.Reading]:
         # A relay belongs to no single topic, so these readings need a grant for all topics.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Iterator
+from itertools import islice
 
 from holdfast.cluster.delivery.events import RecordsCharged, RecordsDelivered
 from holdfast.cluster.results import Role
@@ -13,6 +14,7 @@ from holdfast.cluster.timers.planner import earliest_timers
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.overload.backlog_view import limiting_backlogs
 from holdfast.rpc.runtime.node import Node
+from holdfast.rpc.services.monitoring.busy_groups import MAX_BUSY_GROUPS, BusyGroups
 from holdfast.storage import journal, topics
 
 Reading = tuple[str, str, float]
@@ -37,6 +39,7 @@ class Readings:
         #: This maps (name, subject) to an observation's value and monotonic time. The oldest observation
         #: comes first.
         self._notes: dict[tuple[str, str], tuple[float, float]] = {}
+        self.busy_groups = BusyGroups(node.clock.monotonic())
         self._missed: dict[str, int] | None = None
         self._clock_offset: float | None = None
         with node.store.read() as reader:
@@ -47,6 +50,7 @@ class Readings:
         """Count a group's deliveries and failed attempts."""
         if isinstance(event, RecordsDelivered) and event.group:
             self.count("delivered", event.group, event.records)
+            self.busy_groups.deliveries[event.group] += 1
         elif isinstance(event, RecordsCharged) and event.cause in ("nack", "postponed"):
             # A planned retry is reported both as a nack and as postponed. Subtract it, as it is no failure.
             self.count("failed", event.group, event.records if event.cause == "nack" else -event.records)
@@ -101,6 +105,7 @@ class Readings:
         yield "disk_free", "", node.store.usage().disk_free
         yield "damaged_rows", "", node.engine.status().damaged_rows
         yield "clock_ahead", "", (node.bridge.stamp_us() - self._clock.wall_us()) / 1e6
+        yield from self._of_saturation()
         yield from self._of_counts()
         yield from self._of_notes()
 
@@ -112,6 +117,13 @@ class Readings:
         # The age of a backlog can cost a read from the disk in each partition.
         found = await asyncio.to_thread(self._of_topics, node.bridge.stamp_us())
         return [each for each in found if node.policy.may(Need(None, "topic", each[1]))]
+
+    def _of_saturation(self) -> Iterator[Reading]:
+        node = self._node
+        if node.loop_lag.is_saturated and node.bridge.progress.role is Role.LEADER:
+            yield "leader_saturated", "", node.loop_lag.seconds
+            shown = (it for it in self.busy_groups.ranking if node.policy.may(Need(None, "group", it[0])))
+            yield from (("busy_group", group, rate) for group, rate in islice(shown, MAX_BUSY_GROUPS))
 
     def _of_counts(self) -> Iterator[Reading]:
         counts, first = Counter[tuple[str, str]](), self._clock.monotonic() // 60 - _MINUTES

@@ -1,5 +1,6 @@
 """The rows about brokers, their disks and their sites."""
 
+import re
 import shutil
 from dataclasses import replace
 from datetime import timedelta
@@ -7,7 +8,11 @@ from functools import partial
 from itertools import count
 from random import Random
 
+import grpc
+
 from holdfast import GroupDefinition
+from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.failures import rpc_failure
 from holdfast.cluster.raft.membership import newcomers, sites
 from holdfast.cluster.raft.repair import Repair
 from holdfast.cluster.results import QueueTimes
@@ -22,6 +27,7 @@ from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.settings import make
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
+from holdfast.v1.methods import Cluster, Monitoring
 from tests.support.waiting import eventually
 
 from .scene import free_addresses, row
@@ -194,6 +200,73 @@ async def commits_that_take_a_second(scene):
     yield
     scene.patch.undo()
     scene.skip(300)
+
+
+def lag_for_a_minute(scene, seconds, node_id="n1"):
+    for _ in range(240):
+        scene.node(node_id).loop_lag.add(seconds)
+
+
+@row("leader_saturated", "LeaderSaturated")
+async def a_leader_that_cannot_keep_up(scene):
+    bus = await scene.begin()
+    await bus.publish_many("orders", [b"1"] * 20)
+    for group in ("audit", "billing"):
+        await bus.create_group(group, GroupDefinition(topics=["orders"], ordering="none"))
+    # The group `audit` gets more records, but `billing` gets more deliveries.
+    await bus.settle([it.token for it in await bus.receive("audit", 20, wait=30)])
+    for _ in range(5):
+        await bus.settle([it.token for it in await bus.receive("billing", 1, wait=30)])
+    assert (await bus.diagnose_group("billing")).more_workers_help
+    lag_for_a_minute(scene, 0.04)
+    assert (await bus.diagnose_group("billing")).bottleneck == "leader"
+    await sample(scene)
+    await bus.settle([it.token for it in await bus.receive("billing", 20, wait=30)])
+    if scene.scraped:
+        scene.scrape()
+        assert any("busy_group" in name and 'group="billing"' in name for name in scene.scrapes[-1])
+    finding = yield
+    assert re.match(r"The busiest groups, .*: billing \([\d.]+\), audit \(", finding.advice)
+    assert finding.command == "holdfast group describe billing"
+    lag_for_a_minute(scene, 0.001)
+
+
+#: gRPC reports this for a broker that is too busy for a new connection's handshake.
+NO_HANDSHAKE = (
+    "failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:7450: "
+    "connection attempt timed out before receiving SETTINGS frame"
+)
+
+
+def let_time_out(scene, node_id, *methods):
+    """Let a client's calls of these methods time out at one broker, and then its reconnections."""
+    address, unary = scene.brokers[node_id].client_address, Endpoint.unary
+    failures = [rpc_failure("Deadline Exceeded", grpc.StatusCode.DEADLINE_EXCEEDED)]
+
+    async def time_out(endpoint, method, request, timeout):
+        if endpoint.address == address and method in methods:
+            raise failures.pop() if failures else rpc_failure(NO_HANDSHAKE)
+        return await unary(endpoint, method, request, timeout)
+
+    scene.patch.setattr(Endpoint, "unary", time_out)
+
+
+@row("leader_silent")
+async def a_leader_that_is_too_busy_to_answer(scene):
+    bus = await scene.begin(3)
+    await bus.create_group("billing", GroupDefinition(topics=["orders"]))
+
+    async def settled_at_a_follower():
+        await bus.publish("orders", b"1")
+        await bus.settle([it.token for it in await bus.receive("billing", wait=30)])
+        await sample(scene, 0.05)
+        return any(name == "settling_group" for _, name, *_ in (await bus.activity()).readings)
+
+    await eventually(settled_at_a_follower)
+    let_time_out(scene, (await bus.status()).leader_id, Cluster.GetStatus, Monitoring.GetActivity)
+    assert (await scene.doctor(bool)).keys() == {"leader_silent", "unchecked"}
+    assert "settled records a second: billing (" in (yield).advice
+    scene.patch.undo()
 
 
 @row("slow_reads")

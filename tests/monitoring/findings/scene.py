@@ -14,6 +14,7 @@ from holdfast.cli.run import run
 from holdfast.client.model.clock import Clock
 from holdfast.errors import UnavailableError
 from holdfast.operations.checkup import check_up
+from holdfast.rpc.node.loop_lag import LoopLag
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.settings import make
@@ -80,6 +81,8 @@ class Scene(AsyncExitStack):
         lasting.chdir(folder)
         # A commit during which the clock skips would count as slow.
         lasting.setattr(CommitTimes, "take", lambda _: None)
+        # The brokers share their event loop with the test, which keeps that loop busy.
+        lasting.setattr(LoopLag, "watch", lambda _: asyncio.sleep(0))
         lasting.setattr(source, "_wall_us", self.clock.wall_us)
 
     async def begin(self, size=1, **settings):

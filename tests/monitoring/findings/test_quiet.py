@@ -2,10 +2,14 @@
 
 import pytest
 
+import holdfast
 from holdfast import GroupDefinition, Nack
 from holdfast.operations.checkup import check_up
+from holdfast.rpc.services.monitoring.activity import ActivityService
+from holdfast.v1.methods import Cluster, Monitoring
 
-from .rows_access import secure
+from .rows_access import files, secure
+from .rows_brokers import lag_for_a_minute, let_time_out, sample
 from .scene import Scene
 
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")
@@ -43,3 +47,32 @@ async def test_the_callers_authority_may_lie_in_its_home_folder(scene, monkeypat
     (scene.folder / "own.crt").write_bytes((await secure(scene)).authority().cert)
     monkeypatch.setenv("HOME", str(scene.folder))
     assert await titles(await scene.connect(ca="~/own.crt"), "expiry", "unchecked") == []
+
+
+async def test_a_saturated_follower_is_not_taken_for_the_leader(scene):
+    bus = await scene.begin(3)
+    lag_for_a_minute(scene, 0.04, await scene.follower())
+    assert await titles(bus, "leader_saturated") == []
+
+
+async def test_only_a_leader_that_lets_a_call_time_out_is_silent(scene):
+    bus = await scene.begin(3)
+    follower, leader = await scene.follower(), (await bus.status()).leader_id
+    one_address = holdfast.connect(scene.brokers[follower].client_address, discover=False)
+    assert await titles(await scene.enter_async_context(one_address), "leader_silent") == []
+    let_time_out(scene, follower, Cluster.GetStatus, Monitoring.GetActivity)
+    assert await titles(bus, "leader_silent", "broker_down") == [f"Broker {follower} does not answer"]
+    let_time_out(scene, leader, Monitoring.GetActivity)
+    assert await titles(bus, "leader_silent")
+
+
+async def test_a_saturated_leader_names_only_groups_that_the_caller_may_see(scene):
+    directory = await secure(scene)
+    await scene.bus.allow("monitor", "consume", "group:mail")
+    scene.brokers["n1"]._services[ActivityService].readings.busy_groups.deliveries.update(secret=9, mail=5)
+    lag_for_a_minute(scene, 0.04)
+    await sample(scene)
+    monitor = await scene.connect(**files(directory.issue_client("monitor").folder))
+    assert [group for _, name, group, _ in (await monitor.activity()).readings if name == "busy_group"] == [
+        "mail"
+    ]

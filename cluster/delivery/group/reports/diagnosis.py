@@ -68,13 +68,20 @@ class _Cause(NamedTuple):
 
 
 def diagnose(
-    reader: Reader, name: str, group: LiveGroup | None, now: float, now_us: int = 0
+    reader: Reader,
+    name: str,
+    group: LiveGroup | None,
+    now: float,
+    now_us: int = 0,
+    *,
+    is_saturated: bool = False,
 ) -> groups_pb2.Diagnosis:
     """Find the bottleneck of a group.
 
     Args:
         group: None: nobody is a member.
         now, now_us: the present on the group's clock, and along the log.
+        is_saturated: the leader's event loop cannot keep up.
 
     Raises:
         UnknownGroupError: there is none of this name.
@@ -96,7 +103,19 @@ def diagnose(
     at_place = assessed.get((found.place.topic, found.place.partition), Assessment({})).records
     if found.bottleneck == groups_pb2.BOTTLENECK_RECORD and found.place.offset in at_place:
         found.status = at_place[found.place.offset].status
+    if is_saturated and found.bottleneck in (groups_pb2.BOTTLENECK_WORKERS, groups_pb2.BOTTLENECK_DELIVERY):
+        # Workers also look busy while their acks wait for the leader.
+        found.bottleneck = groups_pb2.BOTTLENECK_LEADER
+    elif found.bottleneck == groups_pb2.BOTTLENECK_WORKERS and group and _is_at_receiver_limit(group):
+        found.bottleneck = groups_pb2.BOTTLENECK_RECEIVER_LIMIT
     return found
+
+
+def _is_at_receiver_limit(group: LiveGroup) -> bool:
+    """Tell whether the group has all allowed receivers, and most of them hold records."""
+    most = group.state.context.settings.max_receivers_per_group
+    receivers = [it for it in group.state.members.sessions.values() if it.hello.by_calls]
+    return len(receivers) >= most and 4 * sum(bool(it.holder.in_flight) for it in receivers) >= 3 * most
 
 
 def _blame_stuck(
