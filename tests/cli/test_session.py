@@ -68,6 +68,16 @@ def test_a_plain_text_call_to_secure_brokers_names_the_tls_port() -> None:
         session.with_client(f"127.0.0.1:{port}", work)
 
 
+@pytest.mark.parametrize("words", [["doctor"], ["cluster", "status", "--timeout", "0.2"]])
+def test_a_port_that_accepts_connections_is_no_reason_to_start_a_broker(words, capsys, monkeypatch) -> None:
+    monkeypatch.setattr(session, "_ANSWER_SECONDS", 0.2)
+    (port,) = free_ports(1, run=4)
+    with socket.create_server(("127.0.0.1", port)):
+        assert run([*words, "-e", f"127.0.0.1:{port}"]) == 1
+    error = capsys.readouterr().err
+    assert ("limit of open files" in error, "start one" in error) == (True, False)
+
+
 @pytest.mark.parametrize("options", [[], ["--wait", "--timeout", "0.2"]])
 def test_cluster_status_says_that_the_brokers_require_tls(options, capsys) -> None:
     (port,) = free_ports(1, run=4)

@@ -14,7 +14,7 @@ import holdfast
 from holdfast.cli.framework.options import find_target
 from holdfast.common.tasks import cancel
 from holdfast.contexts.target import CERTIFICATE_PORT, MAX_CONNECTIONS
-from holdfast.errors import ConfigurationError, TlsError, UnavailableError
+from holdfast.errors import ConfigurationError, HoldfastError, TlsError, UnavailableError
 
 T = TypeVar("T")
 
@@ -30,6 +30,10 @@ _WAIT = "HOLDFAST_CLI_WAIT"
 _START_A_BROKER = (
     "start one (`holdfast serve`, or three: `holdfast up`) or name one "
     "(--endpoint HOST:PORT, or --context NAME)"
+)
+_CHECK_THE_BROKER = (
+    "{address} accepts connections, so read the log of the broker there: it may be frozen, too busy, or at "
+    "its limit of open files (ulimit -n)"
 )
 
 
@@ -50,8 +54,7 @@ def with_client(endpoints: str, work: Callable[[holdfast.Client], Awaitable[T]])
                     "--endpoint HOST:PORT --certificate FOLDER`"
                 ) from error
             except UnavailableError as error:
-                silence = f"no broker answers at {', '.join(addresses)}; {_START_A_BROKER}"
-                raise await requires_tls(endpoints) or UnavailableError(silence) from error
+                raise await _explain(endpoints, f"no broker answers at {', '.join(addresses)}") from error
             return await work(opened)
 
     return asyncio.run(run())
@@ -65,8 +68,19 @@ def with_unopened_client(endpoints: str, work: Callable[[holdfast.Client], Corou
     except UnavailableError as error:
         if "addresses" not in error.metadata:
             raise
-        silence = f"{error.message}; {_START_A_BROKER}"
-        raise asyncio.run(requires_tls(endpoints)) or UnavailableError(silence) from error
+        raise asyncio.run(_explain(endpoints, error.message)) from error
+
+
+async def _explain(endpoints: str, silence: str) -> HoldfastError:
+    """Return the error for brokers that do not answer, with the advice that fits their ports."""
+    if (needs_tls := await requires_tls(endpoints)) is not None:
+        return needs_tls
+    for address in find_target(endpoints)[0]:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_REFUSED_SECONDS):
+                if await takes_connections(address):
+                    return UnavailableError(f"{silence}; {_CHECK_THE_BROKER.format(address=address)}")
+    return UnavailableError(f"{silence}; {_START_A_BROKER}")
 
 
 def _client(addresses: list[str], security: dict[str, Any]) -> holdfast.Client:
