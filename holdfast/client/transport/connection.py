@@ -612,6 +612,7 @@ class Connection:
         if endpoint is None:
             endpoint = Endpoint(address, self.effects.channel, self._credentials, self.history, self._reject)
             endpoint.verified = address in self._seeds
+            endpoint.may_be_proxy = not self._options.discover
             self._endpoints[address] = endpoint
             self._breakers[endpoint] = CircuitBreaker(
                 self._options.breaker_failures, _loop_time, self.effects.jitter

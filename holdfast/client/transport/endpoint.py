@@ -75,6 +75,8 @@ class Endpoint:
         on_other_history: Callable[[Endpoint], None] = lambda _: None,
     ) -> None:
         self.address = address
+        #: The client does not discover brokers, which is how it is set up for a proxy.
+        self.may_be_proxy = False
         self._history = history or KnownHistory()
         self._on_other_history = on_other_history
         #: The user gave this address, or the broker's status has shown that it belongs to the cluster.
@@ -204,7 +206,7 @@ class Endpoint:
         Args:
             stream: the call, unless it was unary.
         """
-        error = from_rpc(failure, self.address)
+        error = from_rpc(failure, self.address, may_be_proxy=self.may_be_proxy)
         if isinstance(error, HistoryChangedError):
             # The connection decides whether the client moves to the broker's history.
             self._on_other_history(self)

@@ -58,8 +58,13 @@ _BODY_LIMIT = "nginx needs `client_max_body_size 0`"
 _UNCERTAIN = (OutcomeUnknownError, DeadlineExceededError, ClosedError, InternalError)
 
 
-def from_rpc(error: grpc.aio.AioRpcError, where: str) -> HoldfastError:
-    """Return the typed error of a failed call. ``where`` is the broker's address."""
+def from_rpc(error: grpc.aio.AioRpcError, where: str, *, may_be_proxy: bool = False) -> HoldfastError:
+    """Return the typed error of a failed call.
+
+    Args:
+        where: the broker's address.
+        may_be_proxy: the client is set up for a proxy, so a broken stream is worth advice about that proxy.
+    """
     found = _from_details(error.trailing_metadata())
     if found is not None:
         return found
@@ -72,7 +77,8 @@ def from_rpc(error: grpc.aio.AioRpcError, where: str) -> HoldfastError:
             metadata={"address": where},
         )
     if text == _WRITE_FAILED:
-        text = f"the broker ended the stream, or a proxy in front of it did ({_BODY_LIMIT})"
+        text = "the broker ended the stream"
+        text += f", or a proxy in front of it did ({_BODY_LIMIT})" if may_be_proxy else ""
     if code is grpc.StatusCode.UNAVAILABLE:
         # gRPC's text looks like "failed to connect to all addresses; last error: …: Connection refused".
         why = text.removesuffix(": OK").rpartition(": ")[2] if "failed to connect" in text else text

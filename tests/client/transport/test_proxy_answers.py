@@ -5,7 +5,9 @@ from __future__ import annotations
 import grpc
 import pytest
 
-from holdfast.client.transport.failures import from_rpc, is_from_broker
+from holdfast.client.options import ClientOptions
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.failures import from_rpc, is_from_broker, rpc_failure
 from holdfast.errors import UnavailableError
 
 
@@ -26,9 +28,18 @@ from holdfast.errors import UnavailableError
 )
 def test_an_answer_of_a_proxy_is_retriable_and_names_the_proxy(code, details, told):
     failure = grpc.aio.AioRpcError(grpc.StatusCode[code], grpc.aio.Metadata(), grpc.aio.Metadata(), details)
-    error = from_rpc(failure, "front:443")
+    error = from_rpc(failure, "front:443", may_be_proxy=True)
     assert type(error) is UnavailableError
     assert "proxy" in error.message
     assert told in error.message
     # The request may have reached a broker all the same.
     assert not is_from_broker(failure)
+
+
+@pytest.mark.parametrize("discover", [True, False])
+async def test_a_broken_stream_brings_advice_about_nginx_only_behind_a_proxy(discover):
+    connection = Connection("front:443", ClientOptions(discover=discover))
+    failure = rpc_failure("Internal error from Core", grpc.StatusCode.INTERNAL)
+    error = await connection._endpoint("front:443").explain(failure)
+    await connection.close()
+    assert (error.retriable, "nginx" in error.message) == (True, not discover)
