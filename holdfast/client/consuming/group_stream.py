@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import grpc
@@ -21,7 +23,15 @@ from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.feature_level import check_filter_level, check_position_level
 from holdfast.common.alarm import Alarm
 from holdfast.common.tasks import cancel, settle
-from holdfast.errors import ClosedError, HoldfastError, InternalError, NoLeaderError, UnavailableError
+from holdfast.errors import (
+    ClosedError,
+    HoldfastError,
+    InternalError,
+    LimitExceededError,
+    NoLeaderError,
+    UnavailableError,
+)
+from holdfast.text.plain_text import plain
 from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger("holdfast.client.group_stream")
@@ -40,6 +50,10 @@ _PREPARE_SECONDS = 5.0
 _TIMER_SECONDS = 0.002
 #: Credits are collected for this long before they are sent, because each grant causes a small delivery.
 _LATER_SECONDS = 0.05
+#: A handler without room in its group tries to join at about the first interval, and warns at the second.
+_ROOM_SECONDS, _WARN_SECONDS = 5.0, 60.0
+#: Only the words tell these limits from others, because a released level's errors cannot gain metadata.
+_MEMBER_LIMIT = re.compile(r"(has|would have) \d+ members")
 
 
 class GroupStream(Link):
@@ -47,18 +61,21 @@ class GroupStream(Link):
 
     Args:
         give_up_after: seconds without a broker after which the stream fails. None means never.
+        queues: the member serves a handler, which waits while its group has no room for it.
         given, named: the arguments of ``Link``.
     """
 
-    def __init__(self, *given: Any, give_up_after: float | None, **named: Any) -> None:
+    def __init__(self, *given: Any, give_up_after: float | None, queues: bool = False, **named: Any) -> None:
         metrics = client_metrics()
 
         def count(topic: str, records: int) -> None:
             if metrics is not None:
                 metrics.received(topic, self.core.hello.group, self._server, records)
 
-        super().__init__(*given, **named, count=None if metrics is None else count)
+        super().__init__(*given, **named, queues=queues, count=None if metrics is None else count)
         self._give_up_after = give_up_after
+        self._waits_for_room, self._next_room_warning = queues, self.loop.time()
+        self._leaves = asyncio.Event()
         #: The member wants a stream, but no broker has answered yet. A fork waits until one has.
         self.is_away = True
         self._first_protocol = FirstProtocol()
@@ -107,6 +124,7 @@ class GroupStream(Link):
         if self.speaks_first_protocol or self.closed:
             return
         until = self.loop.time() + self.timeout
+        self._leaves.set()
         self.core.advance(Phase.WAITS_TO_LEAVE)
         async with self.connection.leaving.slot(self.timeout / 2 if in_turn else 0):
             self.core.advance(Phase.LEAVING)
@@ -232,6 +250,11 @@ class GroupStream(Link):
                     continue
             except HoldfastError as failed:
                 error = failed.copy()
+            if self._waits_for_room and _is_member_limit(error):
+                await self._wait_for_room(error)
+                if self._leaves.is_set():
+                    return
+                continue
             if give_up is None and self._give_up_after is not None:
                 give_up = began + self._give_up_after
             is_bug = has_joined and isinstance(error, InternalError)
@@ -246,6 +269,16 @@ class GroupStream(Link):
                 await FORKS.wait(self.timeout)
             else:
                 await asyncio.sleep(_AFTER_A_BUG_SECONDS if is_bug else backoff.after(error))
+
+    async def _wait_for_room(self, error: HoldfastError) -> None:
+        """Pause before a handler joins again, because its failure would stop the whole worker."""
+        if (now := self.loop.time()) >= self._next_room_warning:
+            self._next_room_warning = now + _WARN_SECONDS
+            text = "group %s: a handler waits until a member leaves (%s); run fewer, larger workers"
+            logger.warning(text, self.core.hello.group, plain(error.message))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_ROOM_SECONDS * (0.5 + self.connection.effects.jitter())):
+                await self._leaves.wait()
 
     async def _check_cluster(self, timeout: float) -> None:
         """Check that the cluster can serve this stream, before each attempt to connect."""
@@ -342,3 +375,8 @@ class GroupStream(Link):
         """
         if await self.connection.newer_leader(self._term):
             raise NoLeaderError("the leader has been replaced")
+
+
+def _is_member_limit(error: HoldfastError) -> bool:
+    """Tell whether the brokers have refused a join because the group or the cluster has too many members."""
+    return isinstance(error, LimitExceededError) and _MEMBER_LIMIT.search(error.message) is not None
