@@ -118,6 +118,8 @@ def _usage(error: BaseException) -> int:
         return USAGE
     # Typer begins with these words even if the error concerns no value, as with a missing --yes.
     message = message.removeprefix("Invalid value: ")
+    if type(error).__name__ == "NoSuchOption" and getattr(error, "option_name", "") == "--yes":
+        message = "this command asks no question, so leave out --yes"
     command = context.command_path if context is not None else "holdfast"
     if message[-1:] not in (".", "?"):
         message += "."

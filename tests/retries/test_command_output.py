@@ -16,3 +16,7 @@ def test_a_shared_traceback_is_shown_once_with_the_actions(capsys):
     assert notes.count("pay.py:7") == 1
     assert "\x1b" not in notes
     assert "in place of retry: holdfast group retry GROUP RECORD" in notes
+
+
+def test_a_command_without_a_question_says_why_it_refuses_yes(commands):
+    assert "asks no question" in commands("group retry billing --all --yes", status=2).err
