@@ -57,7 +57,9 @@ class _Bundle:
     def __init__(self, path: Path, document: dict[str, Any]) -> None:
         self.document, self._folder = document, path.parent
         self._draft = document.get("$schema", "")
-        self._base = _prepare(document, path.as_uri(), self._draft)
+        #: For the local target of a relative reference, the URI that it has under its file's ``$id``.
+        self._published: dict[str, str] = {}
+        self._base = self._prepare(document, path)
         self._registry = jsonschema_rs.Registry([(self._base, document)], retriever=self._retrieve)
         self._draft_number = self._registry.resolver(self._base).lookup("#").draft
         self._names: dict[tuple[str, str], str] = {}
@@ -101,31 +103,54 @@ class _Bundle:
         home = urljoin(self._base, ".")
         local = f"{self._folder.as_uri()}/{uri.removeprefix(home)}" if uri.startswith(home) else uri
         path = Path(url2pathname(urlsplit(local).path))
-        if not (local.startswith("file:///") and path.is_file()):
-            path = self._find(uri, path)
+        is_local = local.startswith("file:///")
+        if not (is_local and path.is_file()):
+            path = self._find(uri, path, is_local=is_local)
         if isinstance(document := _parse(path), dict):
-            document["$id"] = _prepare(document, path.as_uri(), self._draft)
+            document["$id"] = self._prepare(document, path)
         return document
 
-    def _find(self, uri: str, wanted: Path) -> Path:
+    def _prepare(self, document: dict[str, Any], path: Path) -> str:
+        """Translate a document, note what its references mean under its ``$id``, and return its base."""
+        _translate(document, self._draft)
+        own = str(document.get("$id", ""))
+        base = _locate(document, path.as_uri())
+        for schema in subschemas(document):
+            if own and isinstance(schema.get("$ref"), str):
+                target = schema["$ref"].partition("#")[0]
+                self._published.setdefault(unquote(urljoin(base, target)), urljoin(own, target))
+        return base
+
+    def _find(self, uri: str, wanted: Path, *, is_local: bool) -> Path:
         """Return the file whose ``$id`` is a reference's target. A name alone could be a coincidence."""
-        for path in self._candidates(wanted):
+        published = self._published.get(unquote(uri), uri)
+        names, without_id = [f"/{unquote(each)}" for each in (uri, published)], []
+        for path in self._candidates(wanted, is_local=is_local):
             with suppress(OSError, ValueError):
                 if path.is_file() and isinstance(document := _parse(path), dict):
-                    own = str(document.get("$id") or document.get("id") or "").strip("/#")
-                    if own and f"/{unquote(uri)}".endswith(f"/{unquote(own)}"):
+                    if not (own := str(document.get("$id") or document.get("id") or "").strip("/#")):
+                        without_id.append(path)
+                    elif any(name.endswith(f"/{unquote(own)}") for name in names):
                         return path
-        raise ValueError("no file has this path or $id, and URLs are not fetched; save it beside the schema")
+        for path in without_id:
+            if is_local and path.with_suffix("") == wanted:  # The reference only omits the extension.
+                return path
+        advice = "" if published.startswith("file:") else f", with the $id {published}"
+        raise ValueError(
+            f"no file has this path or $id, and URLs are not fetched; save it beside the schema{advice}"
+        )
 
-    def _candidates(self, wanted: Path) -> Iterator[Path]:
+    def _candidates(self, wanted: Path, *, is_local: bool) -> Iterator[Path]:
+        yield from (Path(f"{wanted}{end}") for end in SUFFIXES if is_local)
         for start in range(1, len(wanted.parts)):
             for folder in (self._folder, *self._folder.parents):
                 yield from (Path(f"{folder.joinpath(*wanted.parts[start:])}{end}") for end in ("", *SUFFIXES))
-        yield from sorted(each for each in self._folder.iterdir() if each.suffix.lower() in SUFFIXES)
+        for folder in filter(Path.is_dir, (self._folder, wanted.parent) if is_local else (self._folder,)):
+            yield from sorted(each for each in folder.iterdir() if each.suffix.lower() in SUFFIXES)
 
 
-def _prepare(document: dict[str, Any], uri: str, default_draft: str) -> str:
-    """Translate drafts 4 and 6 to draft 7, make each ``$id`` absolute, and return the document's base URI."""
+def _translate(document: dict[str, Any], default_draft: str) -> None:
+    """Translate drafts 4 and 6 to draft 7."""
     if named := str(document.pop("$schema", default_draft)):
         if (match := _DRAFT.fullmatch(named)) is None:
             raise ValueError(f"the $schema {named!r:.200} is not draft 4, 6, 7, 2019-09 or 2020-12")
@@ -137,6 +162,10 @@ def _prepare(document: dict[str, Any], uri: str, default_draft: str) -> str:
         for flag, bound in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
             if isinstance(schema.get(flag), bool) and schema.pop(flag) and bound in schema:
                 schema[flag] = schema.pop(bound)
+
+
+def _locate(document: dict[str, Any], uri: str) -> str:
+    """Make each ``$id`` absolute, and return the document's base URI."""
     # Drop the document's $id, so that a relative reference names a neighbouring file. The $id stays if parts
     # of the document have their own $id.
     if all(

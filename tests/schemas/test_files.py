@@ -17,6 +17,10 @@ def ref(target):
     return {"$ref": target}
 
 
+def named(path):
+    return {"$id": f"https://shop.invalid/{path}"}
+
+
 def event(field):
     return {"properties": {"id": field}}
 
@@ -49,6 +53,16 @@ def read(tmp_path):
         (event({"$id": "/part", "$defs": {"n": INT}} | ref("#/$defs/n")) | {"$defs": {"n": TEXT}}, {}),
         (event(ref("n")) | {"$id": "https://shop.invalid/m", "$defs": {"a": INT | {"$id": "n"}}}, {}),
         (event(ref("a.json")) | {"$id": "https://shop.invalid/m", "items": {"$id": "n"}}, {"a.json": INT}),
+        (event(ref("n")) | named("v1/m"), {"n.json": INT | named("v1/n")}),
+        (event(ref("n")) | named("v1/m"), {"n.json": TEXT | named("v2/n"), "x.json": INT | named("v1/n")}),
+        (event(ref("n")) | named("v1/m"), {"n.json": INT}),
+        (event(ref("/n#/items")) | named("v1/m"), {"a.json": {"items": INT} | named("n")}),
+        (event(ref("../n")) | named("v1/m"), {"../n.yaml": "{$id: 'https://shop.invalid/n', type: integer}"}),
+        (event(ref("m#/$defs/n")) | named("m") | {"$defs": {"n": INT}}, {}),
+        (
+            event(ref("links/a")) | named("m"),
+            {"links/a.json": ref("b") | named("links/a"), "links/c.json": INT | named("links/b")},
+        ),
         (event(ref("#n")) | {"$defs": {"a": INT | {"$anchor": "n"}}}, {}),
         (event(ref("#n")) | DRAFT_4 | {"definitions": {"a": INT | {"id": "#n"}}}, {}),
         (ref("a.json") | DRAFT_7, {"a.json": event(INT) | DRAFT_4}),
@@ -83,6 +97,7 @@ def test_yaml_keeps_words_and_dates_as_text(tmp_path, encoding):
     ("root", "others", "error"),
     [
         (ref("common/a.json"), {"a.json": INT}, "no file has this path"),
+        (ref("n") | named("v1/m"), {"n.json": INT | named("v2/n")}, "with the .id https://shop.invalid/v1/n"),
         (ref("a.json#/gone"), {"a.json": INT}, "gone"),
         (ref("a.json"), {"a.json": "{"}, "a.json is not JSON"),
         (ref("a.yaml"), {"a.yaml": "a: ["}, "neither JSON nor YAML"),
