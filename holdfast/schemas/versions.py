@@ -22,6 +22,8 @@ _VALUE_KEYWORD = re.compile(
     r"type|enum|required|format|pattern|(min|max)imum|(min|max|exclusive|multiple|unique|dependent)[A-Z]\w+"
 )
 
+NO_RULES = "the document has no rule at its top level, so it takes any JSON value"
+
 
 class Plan(NamedTuple):
     """Says what to store.
@@ -60,7 +62,7 @@ class Proposal:
         self._rules = normal_form(parse(self.text))
         if isinstance(schema, dict) and schema and self._rules is not False:
             if not any(children(self._rules)) and not any(map(_VALUE_KEYWORD.fullmatch, self._rules)):
-                self.warnings.append("the document has no rule at its top level, so it takes any JSON value")
+                self.warnings.append(NO_RULES)
             if any(each.get("nullable") is True for each in subschemas(self._rules)):
                 self.warnings.append("OpenAPI's `nullable` has no effect; add \"null\" to the field's types")
 

@@ -151,8 +151,11 @@ def _load(argument: str) -> Any:
 
 
 def _summary(info: holdfast.SchemaInfo) -> str:
+    from holdfast.schemas.versions import NO_RULES
+
     effect = "refused" if info.mode == "enforce" else "stored and counted"
-    return f"schema of {info.topic}, version {info.version}: invalid records are {effect}"
+    which = "only records that are not JSON" if NO_RULES in info.warnings else "invalid records"
+    return f"schema of {info.topic}, version {info.version}: {which} are {effect}"
 
 
 def _as_dict(info: holdfast.SchemaInfo) -> dict[str, Any]:

@@ -70,6 +70,11 @@ def test_a_schema_from_files_types_the_cells_of_a_csv_file(holdfast, endpoint, t
     with hf.connect_sync(endpoint) as bus:
         bus.create_topic("cells", partitions=1)
         assert "nothing was changed" in holdfast("schema", "set", "cells", "sale.yaml", "--dry-run").stdout
+        (tmp_path / "api.yaml").write_text("asyncapi: 3.0.0")
+        assert (
+            "only records that are not JSON"
+            in holdfast("schema", "set", "cells", "api.yaml", "--dry-run").stdout
+        )
         assert bus.schema("cells") is None
         holdfast("schema", "set", "cells", "sale.yaml")
         assert "force" in holdfast("schema", "set", "cells", "kilos.json", "--dry-run", status=1).stderr
