@@ -47,7 +47,29 @@ def to_value(value: Value) -> bytes:
     except (InvalidArgumentError, MemoryError):
         raise
     except Exception as error:
-        raise _refused(f"value, a {kind.__qualname__}, has no form in JSON: {error}; give bytes") from error
+        advice = f"convert value{path}, or give bytes" if (path := _refused_path(value)) else "give bytes"
+        raise _refused(f"value, a {kind.__qualname__}, has no form in JSON: {error}; {advice}") from error
+
+
+def _refused_path(value: Any, depth: int = 10) -> str:
+    """Return the path of the first field that has no form in JSON, such as ``.lines[0]['price']``."""
+    kind: Any = type(value)
+    if not depth or needs_pydantic(kind):  # pydantic's fields may have serializers of their own.
+        return ""
+    if names := field_names(kind):
+        parts = [(f".{name}", getattr(value, name, None)) for name in names]
+    elif isinstance(value, dict):
+        parts = [(f"[{key!r:.60}]", part) for key, part in value.items()]
+    elif isinstance(value, list | tuple):
+        parts = [(f"[{at}]", part) for at, part in enumerate(value)]
+    else:
+        return ""
+    for step, part in parts:
+        try:
+            msgspec.json.encode(part, enc_hook=_convert)
+        except Exception:  # noqa: BLE001  (the caller reports the error)
+            return step + _refused_path(part, depth - 1)
+    return ""
 
 
 def to_values(values: Iterable[Value]) -> Sequence[bytes]:
