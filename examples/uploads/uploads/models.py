@@ -1,4 +1,4 @@
-from django.db import models
+from django.db import models, transaction
 
 from holdfast.integrations.django import publish
 
@@ -12,8 +12,9 @@ class Upload(models.Model):
     failed = models.BooleanField(default=False)
     changed = models.DateTimeField(auto_now=True)
 
+    @transaction.atomic
     def advance(self, status):
-        """Save the upload, and publish the event for its next step. Call this in a transaction."""
+        """Save the upload, and publish the event for its next step."""
         self.status, self.failed = status, False
         self.save()
         publish(f"uploads.{status}", self.pk, key=str(self.pk), headers={"customer": self.customer})

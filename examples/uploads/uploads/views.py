@@ -19,8 +19,7 @@ def create(request):
     if not form.is_valid():
         return render(request, "upload.html", {"form": form})
     upload = Upload(customer=form.cleaned_data["customer"], content=form.cleaned_data["file"].read())
-    with transaction.atomic():
-        upload.advance("received")
+    upload.advance("received")
     return redirect(progress, upload.pk)
 
 

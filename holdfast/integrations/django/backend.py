@@ -17,7 +17,7 @@ from django.utils import timezone
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.django import project
 from holdfast.integrations.django.database import open_transactions
-from holdfast.integrations.django.events import publish
+from holdfast.integrations.django.events import publish_task
 from holdfast.integrations.django.framework import BaseTaskBackend, base, signals
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues, key_of, logger, shared_client
 
@@ -73,7 +73,7 @@ class Backend(BaseTaskBackend):
             call["run_after"] = at.isoformat()
         value = json.dumps(call, allow_nan=False)
         if self.uses_outbox:
-            publish(self.task_queues.topic(task.queue_name), value, key_of(result.id))
+            publish_task(self.task_queues.topic(task.queue_name), value, key_of(result.id))
             _after_commits(partial(self._announce_stored, result))
         elif self._on_commit:
             _latest.task_id, _latest.refusal = result.id, None

@@ -6,21 +6,28 @@ The parts for handlers are imported on first use, so that a process that only pu
 from __future__ import annotations
 
 import inspect
+import logging
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from types import ModuleType
+from types import FrameType, ModuleType
 from typing import Any, ParamSpec, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
 
 import holdfast
-from holdfast.integrations.django.database import Outbox
+from holdfast.integrations.django.database import Outbox, in_transaction
 from holdfast.integrations.django.project import handler_modules, project_client
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
+logger = logging.getLogger("holdfast.integrations")
+
 _outbox = Outbox()
+#: The lines of code that have published outside of a transaction. Generated code could have any number.
+_warned: set[tuple[str, int]] = set()
+_MOST_WARNINGS = 1_000
 
 
 def publish(
@@ -34,11 +41,32 @@ def publish(
 ) -> None:
     """Store a record in the outbox, as part of the current transaction. See ``Client.publish``.
 
+    Outside of a transaction, the record commits by itself, and each such line of code gets one warning.
+
     Raises:
         InvalidArgumentError: the record is invalid.
         DatabaseError: a transaction is open only in another database than that of the outbox.
     """
     _outbox.put(_outbox.row(topic, value, key, headers, idempotency_key, timestamp))
+    if not in_transaction():
+        _warn_of_no_transaction(topic, sys._getframe(1))
+
+
+def publish_task(topic: str, value: str, key: str | bytes | None = None) -> None:
+    """Store a task in the outbox. A task outside of a transaction is usual, and gets no warning."""
+    _outbox.put(_outbox.row(topic, value, key, None, None, None))
+
+
+def _warn_of_no_transaction(topic: str, caller: FrameType) -> None:
+    site = caller.f_code.co_filename, caller.f_lineno
+    if site not in _warned and len(_warned) < _MOST_WARNINGS:
+        _warned.add(site)
+        text = (
+            "%s:%d publishes to %r outside of a transaction, so a crash can keep a change and lose its "
+            "event. Put both in transaction.atomic(); for a signal, see "
+            "docs/build/django.md#publish-from-a-signal (said once for this line)"
+        )
+        logger.warning(text, *site, topic, stacklevel=3)
 
 
 def resend(topic: str | None = None) -> int:
