@@ -50,9 +50,8 @@ class Tutorial(Shop):
             group=self._topic,
             once=self._database,
             ordering="key",
-            retry=holdfast.Retry(attempts=5),
+            retry=holdfast.Retry(attempts=15),
             dead_letter=f"{self._topic}.dead",
-            breaker=holdfast.Breaker(),
             timeout=30,
             **self.options,
         )(bill_many if "batch" in self.options else bill_one)

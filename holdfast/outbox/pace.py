@@ -9,13 +9,25 @@ from __future__ import annotations
 import asyncio
 import math
 import os
-from contextlib import suppress
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 #: After a row, the next one is likely to come soon. So the pause is this share of the time since the last
 #: row, within the bounds below: 10 ms at first, 30 ms after a quiet second, and 90 ms from three seconds on.
 _SHARE = 0.03
 _SHORTEST_SECONDS, _LONGEST_SECONDS = 0.01, 0.09
+#: A read is slow if it passes over many rows, such as the deleted ones that a long transaction keeps. Its
+#: *excess* is what it takes beyond a round trip and these seconds: for any read, for a row and for a byte.
+_PER_READ, _PER_ROW, _PER_BYTE = 0.002, 50e-6, 50e-9
+#: The relay then rests for this multiple of the excess, up to the limit: 0.21 s after reads of 23 ms.
+_REST_FACTOR, _LONGEST_REST = 10, 1.0
+#: Only the least excess of this many reads counts, so that a stall of the machine delays no later event.
+_READS = 3
+#: While reads seem slow, a round trip is timed at this interval. A distant database or a busy worker slows
+#: that statement too, and so causes no rest.
+_ROUND_TRIP_EVERY = 3.0
 
 
 class Location(NamedTuple):
@@ -54,6 +66,10 @@ class Pace:
         self.loop = asyncio.get_running_loop()
         self.woken: asyncio.Future[None] = self.loop.create_future()
         self._rows_at = -math.inf
+        self._read_at = self._round_trip_at = -math.inf
+        self._round_trip = 0.0
+        #: The excess of the latest reads, each still with its round trip.
+        self._excess = deque([0.0] * _READS, maxlen=_READS)
         _listening[self] = location
 
     @property
@@ -61,10 +77,35 @@ class Pace:
         """Return the seconds to wait after an empty read."""
         return min(max(_SHORTEST_SECONDS, _SHARE * (self.loop.time() - self._rows_at)), _LONGEST_SECONDS)
 
+    @property
+    def rest(self) -> float:
+        """Return the seconds to wait after any read, even if there is news of rows."""
+        return min(max(0.0, _REST_FACTOR * (min(self._excess) - self._round_trip)), _LONGEST_REST)
+
+    @property
+    def needs_round_trip(self) -> bool:
+        """Tell whether the relay must time a trivial statement, to judge its reads."""
+        return min(self._excess) > 0 and self.loop.time() >= self._round_trip_at + _ROUND_TRIP_EVERY
+
+    @contextmanager
+    def timing_round_trip(self) -> Iterator[None]:
+        """Enclose a trivial statement."""
+        self._round_trip_at = self.loop.time()
+        yield
+        self._round_trip = self.loop.time() - self._round_trip_at
+
     def begin_read(self) -> None:
         """Forget the news so far, because this read will find those rows."""
+        self._read_at = self.loop.time()
         if self.woken.done():
             self.woken = self.loop.create_future()
+
+    def end_read(self, rows: int, size: int, *, is_full: bool) -> None:
+        """Note a read's rows and their bytes. A full read shows a backlog, which allows no rest."""
+        usual = _PER_READ + _PER_ROW * rows + _PER_BYTE * size
+        self._excess.append(0.0 if is_full else self.loop.time() - self._read_at - usual)
+        if rows:
+            self.note_rows()
 
     def note_rows(self) -> None:
         """Note that rows have been put or found."""

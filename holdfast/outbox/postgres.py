@@ -139,6 +139,10 @@ class PostgresOutbox(Rows):
     def _restore(self, connection: Any) -> None:
         if connection in _switched and not connection.closed:
             connection.autocommit = False
+        # The idle connections of its pool are probably lost too, and the pool's check would hang on them.
+        pool: Any = getattr(connection, "_pool", None)
+        if hasattr(pool, "drain") and connection.broken:
+            pool.drain()
 
     def _location(self, connection: Any) -> Location:
         return Location(self.table, connection.pgconn.db.decode(errors="replace"))

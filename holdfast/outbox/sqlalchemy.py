@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, overload
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.times import Time
+from holdfast.database.errors import DatabaseError
 from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, through
 from holdfast.outbox.pace import Location, has_relays, wake
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
@@ -138,10 +139,17 @@ class SqlAlchemyOutbox(Rows):
     def _query(self, connection: Any, text: str, values: Mapping[str, Any]) -> list[Any]:
         from sqlalchemy import text as statement  # noqa: PLC0415
 
-        return list(connection.execute(statement(text), values).fetchall())
+        return list(_unbroken(connection).execute(statement(text), values).fetchall())
 
     def _change(self, connection: Any, text: str, values: Mapping[str, Any]) -> None:
-        execute(connection, text, values)
+        execute(_unbroken(connection), text, values)
+
+
+def _unbroken(connection: Connection) -> Connection:
+    """Refuse a lost connection, which SQLAlchemy would replace with one that lacks the relay's lock."""
+    if getattr(connection, "invalidated", False):  # A session has no such attribute.
+        raise DatabaseError("the connection is lost")
+    return connection
 
 
 @cache

@@ -22,11 +22,11 @@ class Effect(Base):
 class Site:
     """Holds a service with the topic ``in``, the group ``g`` and the table ``effects``."""
 
-    def __init__(self, url, **engine_options):
+    def __init__(self, url, *, direct=None, **engine_options):
         url = sa.make_url(url)
         self.is_async, self.is_postgres = url.get_dialect().is_async, url.get_backend_name() == "postgresql"
         self.plain = sa.create_engine(
-            url.set(drivername="postgresql+psycopg" if self.is_postgres else "sqlite")
+            sa.make_url(direct or url).set(drivername="postgresql+psycopg" if self.is_postgres else "sqlite")
         )
         self.engine = (create_async_engine if self.is_async else sa.create_engine)(url, **engine_options)
         self.sessions = (async_sessionmaker if self.is_async else sessionmaker)(self.engine)

@@ -4,6 +4,7 @@ import asyncio
 import sqlite3
 from contextlib import asynccontextmanager, closing
 from itertools import pairwise
+from statistics import median
 from unittest.mock import Mock
 
 import pytest
@@ -51,6 +52,8 @@ class Timed(SqliteOutbox):
 @asynccontextmanager
 async def relaying(outbox, **options):
     async def at_once(_executor, function, *arguments):
+        if isinstance(outbox, Slow) and arguments:
+            await outbox.delay(arguments[1])
         result = function(*arguments)
         await asyncio.sleep(0)
         return result
@@ -102,3 +105,52 @@ async def test_other_pauses_ignore_commits(state, options, pauses):
         for tenth in range(80):
             asyncio.get_running_loop().call_later(tenth / 10, wake, HERE)
         assert set(await outbox.pauses(8)) == pauses
+
+
+class Slow(Timed):
+    """Makes each read, and each round trip, take virtual time."""
+
+    read = round_trip = 0.0
+
+    async def delay(self, function):
+        await asyncio.sleep(self.round_trip + (self.read if function == self.take else 0))
+
+
+@pytest.mark.parametrize(
+    ("read", "round_trip", "interval"),
+    [(0.001, 0, 0.01), (0.022, 0, 0.22), (0.022, 0.02, 0.24), (0.5, 0, 1.5), (0, 0.02, 0.03)],
+    ids=["quick", "slow", "slow and distant", "very slow", "only distant"],
+)
+@in_virtual_time
+async def test_the_relay_rests_after_slow_reads_despite_commits(read, round_trip, interval):
+    outbox = Slow()
+    outbox.read, outbox.round_trip = read, round_trip
+    async with relaying(outbox):
+        for hundredth in range(1, 1000):
+            asyncio.get_running_loop().call_later(hundredth / 100, wake, HERE)
+        await asyncio.sleep(3)
+        pauses = await outbox.pauses(6)
+    assert median(pauses) == pytest.approx(interval, abs=0.011)
+
+
+@in_virtual_time
+async def test_the_relay_rests_while_each_slow_read_finds_a_row_but_not_with_a_backlog():
+    outbox = Slow()
+    outbox.read = 0.022
+    async with relaying(outbox, batch=50) as (relay, database):
+        for hundredth in range(200):
+            asyncio.get_running_loop().call_later(hundredth / 100, outbox.put, database, "t", b"a")
+        assert median(await outbox.pauses(2)) > 0.2
+        for _ in range(1_000):
+            outbox.put(database, "t", b"a")
+        await asyncio.sleep(0.22 + 21 * 0.022)
+        assert relay.published == 1_200
+
+
+@in_virtual_time
+async def test_two_stalled_reads_cause_no_rest():
+    async with relaying(outbox := Slow()):
+        outbox.read = 1
+        await asyncio.sleep(1.5)
+        outbox.read = 0
+        assert max(await outbox.pauses(2)) < 0.1

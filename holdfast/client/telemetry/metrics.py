@@ -104,6 +104,12 @@ class ClientMetrics:
             "Connections found dead after the process was suspended",
             "{connection}",
         )
+        self._database_waits = _Counter(
+            meter,
+            "holdfast.database.long_waits",
+            "Periods of 30 seconds in which a relay's statement or a handler's pruning did not end",
+            "{wait}",
+        )
         self._outboxes: dict[tuple[str, str], tuple[float, float]] = {}
         meter.create_observable_gauge(
             "holdfast.outbox.oldest_row",
@@ -115,6 +121,10 @@ class ClientMetrics:
     def outbox_read(self, table: str, database: str, age: float) -> None:
         """Note the age of the oldest row of an outbox."""
         self._outboxes[table, database] = age, time.monotonic() + _OUTBOX_SECONDS
+
+    def outbox_unread(self, table: str, database: str) -> None:
+        """Drop the age of an outbox's oldest row, which a hanging relay no longer knows."""
+        self._outboxes.pop((table, database), None)
 
     def _observe_outboxes(self, _: CallbackOptions) -> list[Observation]:
         from opentelemetry.metrics import Observation  # noqa: PLC0415  (a lazy import)
@@ -130,6 +140,10 @@ class ClientMetrics:
         """Count that a handler begins another minute of waiting for a topic."""
         about = {"messaging.destination.name": topic, "messaging.consumer.group.name": group}
         self._topic_waits.add(1, {"messaging.system": "holdfast", **about})
+
+    def waited_for_database(self, about: _Attributes) -> None:
+        """Count that a relay or a pruning has waited for another period."""
+        self._database_waits.add(1, about)
 
     def member_abandoned(self, group: str) -> None:
         """Count that a member leaves because nobody reads from it."""

@@ -22,6 +22,21 @@ def execute(connection: Any, text: str, values: Mapping[str, Any]) -> Any:
         return cursor.fetchall() if cursor.description else cursor.rowcount
 
 
+def connect_anew(alias: str) -> Any:
+    """Open a connection that belongs to the caller alone, and does not come from Django's pool.
+
+    After a silent failover the pool's idle connections are dead, and its health check would hang on them.
+    """
+    connection = connections.create_connection(alias)
+    options = dict(connection.settings_dict["OPTIONS"])
+    pool = options.pop("pool", None)
+    # Only the pool knows how to use its own class of connections, which may fetch a password.
+    if pool and not (isinstance(pool, Mapping) and "connection_class" in pool):
+        connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
+    connection.ensure_connection()
+    return connection
+
+
 def wake_relay() -> None:
     """Wake the relay of the project's outbox, if it runs in this process."""
     wake(Location(TABLE, ""))
@@ -49,9 +64,7 @@ class Outbox(Rows):
 
     def connect(self) -> Any:
         """Open a connection for the relay alone. Django must not renew it, because it holds the lock."""
-        connection = connections.create_connection(database_alias())
-        connection.ensure_connection()
-        return connection
+        return connect_anew(database_alias())
 
     def _dialect(self, connection: Any) -> Dialect:
         return (dialect_for_sqlite if connection.vendor == "sqlite" else dialect_for_postgres)(self.table)
@@ -62,3 +75,8 @@ class Outbox(Rows):
 def open_transactions() -> list[Any]:
     """Return this thread's connections that are inside ``atomic``."""
     return [each for each in connections.all(initialized_only=True) if each.in_atomic_block]
+
+
+def in_transaction() -> bool:
+    """Tell whether the outbox's database is in a transaction, of ``atomic`` or managed by hand."""
+    return not connections[database_alias()].get_autocommit()

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import closing
 from functools import partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
-from django.db import connections
+from django.db import connections, transaction
 
 from holdfast import Record
+from holdfast.database.sockets import limiting_silence
 from holdfast.inbox.marks import Marks
 from holdfast.inbox.statements import Statements, Steps, for_postgres, for_sqlite, run
-from holdfast.integrations.django.database import execute
-from holdfast.integrations.django.project import database_alias
+from holdfast.integrations.django.database import connect_anew, execute
+from holdfast.integrations.django.project import database_alias, fresh_connections
+from holdfast.integrations.pruning_turns import pruning_turn
 
 _T = TypeVar("_T")
 
@@ -28,12 +31,23 @@ class Inbox(Marks):
 
     def begin(self, record: Record) -> bool:
         """Mark a record as handled in the current transaction. Return False if it was handled before."""
-        return self._run(self._beginning(self._sql, record))
+        return _run(connections[self.alias], self._beginning(self._sql, record))
 
     def prune(self, offsets: Mapping[tuple[str, int], int]) -> None:
         """Delete the old marks below the group's offsets."""
-        self._run(self._pruning(self._sql, list(self.pruned(offsets, None))))
+        steps = self._pruning(self._sql, list(self.pruned(offsets, None)))
+        shared = connections[self.alias]
+        # Another connection would not see a test's transaction, or its SQLite in memory.
+        if shared.vendor == "sqlite" or shared.in_atomic_block:
+            with fresh_connections(), transaction.atomic(self.alias):
+                _run(shared, steps)
+            return
+        with pruning_turn(), closing(connect_anew(self.alias)) as own, limiting_silence(own):
+            own.set_autocommit(False)
+            _run(own, steps)
+            own.commit()
 
-    def _run(self, steps: Steps[_T]) -> _T:
-        change = partial(execute, connections[self.alias])
-        return run(steps, lambda *given: change(*given)[0][0], change)
+
+def _run(connection: Any, steps: Steps[_T]) -> _T:
+    change = partial(execute, connection)
+    return run(steps, lambda *given: change(*given)[0][0], change)

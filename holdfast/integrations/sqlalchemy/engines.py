@@ -4,22 +4,57 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
-from sqlalchemy import Connection, Engine
-from sqlalchemy.ext.asyncio import AsyncEngine
+from sqlalchemy import Connection, Engine, event
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
+from sqlalchemy.util import greenlet_spawn
+
+from holdfast.common.daemon_thread import DaemonThread
+from holdfast.database.sockets import limiting_silence
 
 _T = TypeVar("_T")
 
 
-async def in_transaction(engine: Engine | AsyncEngine, work: Callable[[Connection], _T]) -> _T:
-    """Call a function in a new transaction, and commit."""
+def connect_anew(engine: Engine) -> Connection:
+    """Connect as the engine would, but never with an idle connection of its pool.
 
-    def in_thread(plain: Engine) -> _T:
-        with plain.begin() as connection:
-            return work(connection)
+    After a silent failover those connections are dead, and ``pool_pre_ping`` would hang on them.
+    """
+    if engine.dialect.name != "postgresql":
+        return engine.connect()
+    pool = engine.pool.recreate()
+    connection = Connection(engine, pool.connect())
+    # The pool keeps no connection that is returned to it.
+    event.listen(pool, "checkin", lambda _, entry: entry.close())
+    return connection
 
+
+def connector(engine: Engine | AsyncEngine) -> Callable[[], Any]:
+    """Return the ``connect`` of a relay that takes no connection from the engine's pool."""
     if isinstance(engine, Engine):
-        return await asyncio.to_thread(in_thread, engine)
-    async with engine.begin() as connection:
-        return await connection.run_sync(work)
+        return lambda: connect_anew(engine)
+
+    async def connect() -> AsyncConnection:
+        return AsyncConnection(engine, await greenlet_spawn(connect_anew, engine.sync_engine))
+
+    return connect
+
+
+def transact(connect: Callable[[], Connection], work: Callable[[Connection], _T]) -> _T:
+    """Call a function in a new transaction, and commit. Fail if the database's machine vanishes."""
+    with connect() as connection, limiting_silence(connection), connection.begin():
+        return work(connection)
+
+
+async def off_loop(engine: Engine | AsyncEngine, work: Callable[[Engine], _T]) -> _T:
+    """Call a function with the synchronous form of an engine."""
+    if isinstance(engine, AsyncEngine):
+        return await greenlet_spawn(work, engine.sync_engine)
+    with DaemonThread("holdfast-database") as thread:
+        return await asyncio.get_running_loop().run_in_executor(thread, work, engine)
+
+
+async def in_transaction(engine: Engine | AsyncEngine, work: Callable[[Connection], _T]) -> _T:
+    """Do what ``transact`` does, with a connection of the engine's pool."""
+    return await off_loop(engine, lambda plain: transact(plain.connect, work))

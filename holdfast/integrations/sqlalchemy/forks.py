@@ -10,6 +10,7 @@ from weakref import WeakSet
 
 from sqlalchemy import Engine, Pool, event
 
+from holdfast.database.sockets import descriptor_of
 from holdfast.integrations.connections import drop_inherited
 
 _engines: WeakSet[Engine] = WeakSet()
@@ -41,18 +42,8 @@ def _detach() -> None:
     for each in list(_connections):
         # Each driver has another error for a connection that is closed or lost.
         with suppress(Exception):
-            drop_inherited(_socket_of(each))
+            drop_inherited(descriptor_of(each))
     _connections.clear()
     for engine in list(_engines):
         _inherited.append(engine.pool)
         engine.dispose(close=False)
-
-
-def _socket_of(connection: Any) -> int:
-    if hasattr(connection, "fileno"):  # psycopg 2 and 3 have this method.
-        return int(connection.fileno())
-    if hasattr(connection, "_usock"):  # This is pg8000.
-        return int(connection._usock.fileno())
-    if connection.is_closed():  # This is asyncpg, whose transport may keep the number of a closed socket.
-        raise OSError("the connection is closed")
-    return int(connection._transport.get_extra_info("socket").fileno())

@@ -16,7 +16,8 @@ from holdfast import Context
 from holdfast.common.written_marks import WrittenMarks
 from holdfast.inbox.once import HANDLED, await_once, call_once, mark_call
 from holdfast.inbox.sqlalchemy import SqlAlchemyInbox
-from holdfast.integrations.sqlalchemy.engines import in_transaction
+from holdfast.integrations.pruning_turns import async_pruning_turn, pruning_turn
+from holdfast.integrations.sqlalchemy.engines import connect_anew, in_transaction, off_loop, transact
 from holdfast.integrations.sqlalchemy.sessions import MarkedSession, watched
 
 logger = logging.getLogger("holdfast.integrations")
@@ -48,8 +49,11 @@ class Once:
 
     def prune(self, offsets: Mapping[tuple[str, int], int]) -> Any:
         """Delete the old marks below the group's offsets."""
-        with self._engine().begin() as connection:
-            self._inbox.prune(connection, offsets)
+        with pruning_turn():
+            self._prune(self._engine(), offsets)
+
+    def _prune(self, engine: Engine, offsets: Mapping[tuple[str, int], int]) -> None:
+        transact(partial(connect_anew, engine), lambda connection: self._inbox.prune(connection, offsets))
 
     async def forget(self, written: WrittenMarks) -> None:
         """Delete this inbox's marks among ``written``, from the database and from ``written``."""
@@ -114,8 +118,8 @@ class AsyncOnce(Once):
 
     async def prune(self, offsets: Mapping[tuple[str, int], int]) -> None:
         """Delete the old marks below the group's offsets."""
-        async with self._engine().begin() as connection:
-            await self._inbox.prune(connection, offsets)
+        async with async_pruning_turn():
+            await off_loop(self._engine(), lambda plain: self._prune(plain, offsets))
 
     @asynccontextmanager
     async def _async_transaction(self, context: Context) -> AsyncIterator[Any]:

@@ -14,8 +14,10 @@ from sqlalchemy.ext.asyncio import AsyncEngine
 
 from holdfast.common.tasks import cancel
 from holdfast.database.errors import DatabaseError, sqlstate_of
+from holdfast.database.sockets import limiting_silence
+from holdfast.database.untraced import untraced
 from holdfast.integrations.connections import SESSION, shares_sessions
-from holdfast.integrations.sqlalchemy.engines import in_transaction
+from holdfast.integrations.sqlalchemy.engines import connect_anew, off_loop, transact
 from holdfast.outbox.sqlalchemy import SqlAlchemyOutbox
 
 logger = logging.getLogger("holdfast.integrations")
@@ -27,7 +29,7 @@ _NOT_OURS = ("42P01", "42501")
 
 
 class OwnOutbox(SqlAlchemyOutbox):
-    """Serves one relay, whose connection comes from the pool of the program."""
+    """Serves one relay, whose connection never returns to a pool."""
 
     #: The driver's connection, once it has left the pool.
     _own: Any = None
@@ -38,7 +40,7 @@ class OwnOutbox(SqlAlchemyOutbox):
         """Try to take the relay's lock, unless the lock and its timeouts would reach other programs."""
         if self._own is None:
             self._own = connection.connection.dbapi_connection
-            connection.detach()  # The pool may now give the handlers all of its connections.
+            connection.detach()
             if connection.dialect.name == "postgresql":
                 _refuse_pooler(connection)
             self._is_direct = True
@@ -58,7 +60,7 @@ class OwnOutbox(SqlAlchemyOutbox):
 
 
 def _refuse_pooler(connection: Connection) -> None:
-    with connection.engine.connect() as other:
+    with connect_anew(connection.engine) as other, limiting_silence(other):
         if shares_sessions(_session(connection), partial(_session, connection), partial(_session, other)):
             raise DatabaseError(
                 "the relay cannot hold its lock through a transaction pooler, such as PgBouncer. Include a "
@@ -105,4 +107,8 @@ async def _oldest_row(engine: Engine | AsyncEngine, table: str) -> int | None:
     def read(connection: Connection) -> int | None:
         return connection.exec_driver_sql(f"SELECT min(id) FROM {table} WHERE failed IS NULL").scalar()
 
-    return await in_transaction(engine, read)
+    def look(plain: Engine) -> int | None:
+        with untraced():
+            return transact(plain.connect, read)
+
+    return await off_loop(engine, look)

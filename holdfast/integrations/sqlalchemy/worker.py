@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any
 
 from sqlalchemy import Engine, SingletonThreadPool, StaticPool
@@ -11,12 +12,15 @@ from sqlalchemy.ext.asyncio import AsyncEngine
 
 from holdfast import Client, Handler
 from holdfast.database.errors import DatabaseError
+from holdfast.integrations.sqlalchemy.engines import connector
 from holdfast.integrations.sqlalchemy.forks import detach_forked_children
 from holdfast.integrations.sqlalchemy.once import warn_of_second_connections
 from holdfast.integrations.sqlalchemy.pools import warn_of_small_pool
 from holdfast.integrations.sqlalchemy.relaying import OwnOutbox, watching
 from holdfast.outbox.relay import Relay
 from holdfast.outbox.rows import TABLE
+
+_DISPOSE_SECONDS = 1.0
 
 
 @asynccontextmanager
@@ -41,12 +45,20 @@ async def serving(
     async with AsyncExitStack() as stack:
         # The pool's idle connections may belong to this event loop, which can end with the worker.
         if isinstance(engine, AsyncEngine):
-            stack.push_async_callback(engine.dispose)
+            stack.push_async_callback(_dispose, engine)
         else:
             stack.callback(engine.dispose)
         if relays:
-            relay = Relay(client, OwnOutbox(), engine.connect, strict_order=True)
+            relay = Relay(client, OwnOutbox(), connector(engine), strict_order=True)
             await stack.enter_async_context(relay._running(stop))
         else:
             await stack.enter_async_context(watching(engine, TABLE))
         yield
+
+
+async def _dispose(engine: AsyncEngine) -> None:
+    """Close the idle connections. asyncpg waits for the server of each one, until a cancellation drops it."""
+    while True:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_DISPOSE_SECONDS if engine.driver == "asyncpg" else None):
+                return await engine.dispose()

@@ -12,6 +12,7 @@ from holdfast.client.consuming.record_states import PartitionId
 from holdfast.client.handlers.definition.context import Context
 from holdfast.client.handlers.execution.side_calls import SideCalls
 from holdfast.client.handlers.execution.timers import Timer, Timers
+from holdfast.client.telemetry.long_waits import reporting_wait
 from holdfast.errors import FailedPreconditionError
 
 # Users may have configured the logger by this released name.
@@ -114,12 +115,18 @@ class Pruning:
     def _due(self) -> None:
         self._task = self._spawn(self._call())
 
+    def _warn_of_wait(self, seconds: float) -> None:
+        text = "%s: prune has not ended after %g s: look for a lock, a slow database or a silent proxy"
+        logger.warning(text, self._name, seconds)
+
     async def _call(self) -> None:
         floors, work = _Offsets(self._committed()), _NoRecord()
         floors.context = Context(self._group, work, lambda _: work.record, self._state())
         try:
             if floors and self._prune is not None:
-                await self._calls.call(self._prune, floors, self._every)
+                about: dict[str, str | int] = {"operation": "prune", "group": self._group}
+                with reporting_wait(self._timers.call_later, self._warn_of_wait, about):
+                    await self._calls.call(self._prune, floors, self._every)
         except Exception as error:
             text = "%s: prune failed, and is called again in %g s"
             logger.warning(text, self._name, self._every, exc_info=error)

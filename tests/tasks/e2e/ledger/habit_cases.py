@@ -14,6 +14,8 @@ import pytest
 from django.core import checks, serializers
 from django.core.management import CommandError, call_command, load_command_class
 from django.db import close_old_connections, connection, connections, transaction
+from django.db.models.signals import post_save
+from django.dispatch import receiver
 from django.utils import timezone
 from django.utils.functional import SimpleLazyObject
 from django.utils.translation import gettext_lazy, override
@@ -24,7 +26,7 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.django import bus, pools, project, publish, worker
 from holdfast.integrations.django.framework import base
 from holdfast.integrations.django.management.commands import holdfast_worker
-from holdfast.integrations.django.tables.models import Inbox
+from holdfast.integrations.django.tables.models import Inbox, Outbox
 from holdfast.testing import TestBus
 from holdfast.testing.django import project_test_bus
 
@@ -194,7 +196,7 @@ def test_a_test_bus_names_the_backend_whose_tasks_it_does_not_run(db, settings, 
 
 @pytest.mark.parametrize("spare", [0, -1])
 def test_the_worker_warns_if_its_threads_outnumber_the_pool(caplog, spare):
-    threads = 4  # The groups book, note and account have one each, and so has the relay.
+    threads = 3  # The groups book, note and account have one each. The relay does not use the pool.
     pooled = SimpleNamespace(
         alias="default", vendor="postgresql", pool=SimpleNamespace(max_size=threads + spare)
     )
@@ -205,7 +207,7 @@ def test_the_worker_warns_if_its_threads_outnumber_the_pool(caplog, spare):
         patch.object(type(bus), "handlers", handlers),
     ):
         start_worker()
-    assert ("{'max_size': 4}" in caplog.text) == (spare < 0)
+    assert ("{'max_size': 3}" in caplog.text) == (spare < 0)
 
 
 @pytest.mark.parametrize(
@@ -274,3 +276,22 @@ def test_call_command_leaves_the_signal_handlers_to_its_caller():
     before = signal.getsignal(signal.SIGTERM)
     call_command("holdfast", "context", "show")
     assert signal.getsignal(signal.SIGTERM) is before
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_signal_commits_with_its_row_and_warns_once_without_a_transaction(django_bus, caplog, request):
+    names = {"receiver": receiver, "post_save": post_save, "publish": publish, "transaction": transaction}
+    signals = recipe("signal", Invoice=Invoice, **names)
+    request.addfinalizer(lambda: post_save.disconnect(signals.announce, sender=Invoice))
+    with patch.object(signals, "publish", lambda *_, **__: 1 / 0), pytest.raises(ZeroDivisionError):
+        signals.bill("failed@example.org")
+    signals.bill("ada@example.org")
+    reminder.remind.enqueue(1)
+    assert (Invoice.objects.count(), Outbox.objects.count()) == (1, 2)
+    assert "outside of a transaction" not in caplog.text
+    for _ in range(2):
+        Invoice.objects.create(email="bare@example.org")
+        publish("invoices", 1)
+    sites = re.findall(r"(\S+):\d+ publishes to 'invoices' outside of a transaction", caplog.text)
+    assert sites == ["<string>", __file__]
+    assert Outbox.objects.all().delete()[0] == 6
