@@ -52,7 +52,7 @@ def publish(
         _warn_of_no_transaction(topic, sys._getframe(1))
 
 
-def publish_task(topic: str, value: str, key: str | bytes | None = None) -> None:
+def publish_task(topic: str, value: str, key: str | bytes | None) -> None:
     """Store a task in the outbox. A task outside of a transaction is usual, and gets no warning."""
     _outbox.put(_outbox.row(topic, value, key, None, None, None))
 
