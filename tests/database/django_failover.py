@@ -56,8 +56,8 @@ async def main():
 
 marks.create(consumer="g", topic="in", part=0, off=1, append_us=1, at="2001-01-01Z")
 if connection.pool:
-    connection.pool.wait()
     connection.close()
+    connection.pool.wait()
 asyncio.run(main())
 Inbox("g").prune({("in", 0): 5})  # This thread's own connection is dead too.
 print(marks.filter(part=0).count())

@@ -122,7 +122,7 @@ def test_nested_objects_are_encoded() -> None:
     [
         (None, "None"),
         (object(), "object, has no form in JSON"),
-        ({"a": [1, Point(1, 1j)]}, r"convert value\['a'\]\[1\]\.y, or give bytes"),
+        ({"a": [1, Point(1, 1j)]}, r"convert value\['a'\]\[1\]\[1\], or give bytes"),
         ({"a": {1j}}, "complex is not supported"),
         ({"price": float("nan")}, "not finite"),
         (Point(1, float("inf")), "not finite"),
