@@ -71,7 +71,7 @@ def test_the_worker_bills_and_rejects_with_only_the_grants_of_allow_worker(
             for cents in (-1, 1250):
                 bus.publish("orders", {"customer": "ada", "cents": cents}, key="ada")
             eventually_sync(lambda: "a negative price" in log.read_text(), explain=log.read_text)
-            assert bus.group("billing").definition.retry.attempts == 5
+            assert bus.group("billing").definition.retry.attempts == 15
             eventually_sync(
                 lambda: not any(each.records for each in bus.lag("billing")), explain=log.read_text
             )

@@ -5,7 +5,7 @@ import logging
 import re
 import signal
 import sys
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from unittest.mock import MagicMock, patch
@@ -24,6 +24,7 @@ from recipes import recipe
 import holdfast
 from holdfast.errors import InvalidArgumentError
 from holdfast.integrations.django import bus, pools, project, publish, worker
+from holdfast.integrations.django.database import connect_anew
 from holdfast.integrations.django.framework import base
 from holdfast.integrations.django.management.commands import holdfast_worker
 from holdfast.integrations.django.tables.models import Inbox, Outbox
@@ -295,3 +296,11 @@ def test_a_signal_commits_with_its_row_and_warns_once_without_a_transaction(djan
     sites = re.findall(r"(\S+):\d+ publishes to 'invoices' outside of a transaction", caplog.text)
     assert sites == ["<string>", __file__]
     assert Outbox.objects.all().delete()[0] == 6
+
+
+@pytest.mark.skipif(connection.vendor != "postgresql", reason="SQLite has no pool")
+@pytest.mark.django_db
+def test_the_relay_and_the_pruning_connect_past_the_pool():
+    with patch.dict(connection.settings_dict["OPTIONS"], pool=True), closing(connect_anew("default")) as own:
+        assert (own.pool, own.is_usable()) == (None, True)
+        assert connection.settings_dict["OPTIONS"]["pool"]
