@@ -874,14 +874,16 @@ class SparseBatch(_message.Message):
     def __init__(self, slot: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., append_time_us: _Optional[int] = ..., append_time_deltas_us: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., batch: _Optional[bytes] = ...) -> None: ...
 
 class Settled(_message.Message):
-    __slots__ = ("number", "refusals", "also")
+    __slots__ = ("number", "refusals", "also", "keeps_leases")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     REFUSALS_FIELD_NUMBER: _ClassVar[int]
     ALSO_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_LEASES_FIELD_NUMBER: _ClassVar[int]
     number: int
     refusals: _containers.RepeatedCompositeFieldContainer[Refusal]
     also: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, number: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., also: _Optional[_Iterable[int]] = ...) -> None: ...
+    keeps_leases: bool
+    def __init__(self, number: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., also: _Optional[_Iterable[int]] = ..., keeps_leases: bool = ...) -> None: ...
 
 class Refusal(_message.Message):
     __slots__ = ("slot", "lease", "first_offset", "last_offset", "error")

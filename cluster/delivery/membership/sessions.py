@@ -32,6 +32,7 @@ class Session:
         renewed: the time of the member's last message, from which its leases time out.
         awaited_until: the member has announced a reconnection, so its leases outlive the stream until then.
         silent: the leases have timed out, so the member gets no records until its next message.
+        was_silent: the leases have timed out at least once on this stream.
         blameless: no record is charged an attempt when the stream ends.
         paused: the member asked for no records. ``breaker_is_open`` is set if it gave that reason.
         leaving: the stream gets no more records, and ends once its acks and nacks are durable.
@@ -80,7 +81,7 @@ class Session:
         )
         self.renewed = self.holder.handouts.last_outcome = now
         self.awaited_until = 0.0
-        self.silent = False
+        self.silent = self.was_silent = False
         self.blameless = hello.plain
         self.paused = self.breaker_is_open = False
         self.leaving = False

@@ -649,7 +649,8 @@ class MemberCore:
             text = f"the outcome of {format_place(*partition, it.first_offset)} was refused: {refused.error}"
             self.decisions += LogWarning(f"group {self.hello.group}: {plain(text)}"), refused
         if settled.number == PROBE or PROBE in settled.also[:]:
-            if self._records.open and self.leases.may_have_expired():
+            # A busy leader answers late, and would get busier still if all its members joined again.
+            if self._records.open and not settled.keeps_leases and self.leases.may_have_expired():
                 # Reconnect, because only a Welcome lists the records that this member still holds.
                 text = "this member's leases may have run out during a pause or an outage; it joins again"
                 logger.warning("group %s: %s", self.hello.group, text)

@@ -315,7 +315,7 @@ class MemberAdmission:
         timeout, longest = definition.ack_timeout_ms, definition.max_lease_ms
         heard_until = self._patience.heard_until(now)
         for session in self.timeouts.over(heard_until, definition):
-            session.silent = True
+            session.silent = session.was_silent = True
             state.keep(session, keeps=False)  # No handover waits for a silent member.
             # If this member holds several records of one key, another member may now handle them again from
             # the first. A new assignment keeps this member from acking the later records out of order.

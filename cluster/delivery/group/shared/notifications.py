@@ -283,5 +283,5 @@ def _pause_of(partition: GroupPartition) -> Pause | None:
 
 def _confirmed(session: Session) -> bus_pb2.Settled:
     (number, *also), session.confirmed = session.confirmed, []
-    session.is_probing = False
-    return bus_pb2.Settled(number=number, also=also)
+    keeps_leases, session.is_probing = session.is_probing and not session.was_silent, False
+    return bus_pb2.Settled(number=number, also=also, keeps_leases=keeps_leases)
