@@ -33,6 +33,7 @@ from holdfast.chaos.sim.bugs import (
     handler_bugs,
     load_bugs,
     member_bugs,
+    patience_bugs,
     promotion_bugs,
     recall_bugs,
     receive_bugs,
@@ -344,6 +345,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *archive_bugs.PLANTED,
                 *copy_bugs.PLANTED,
                 *cold_bugs.PLANTED,
+                *patience_bugs.PLANTED,
             )
         ),
     )

@@ -54,6 +54,9 @@ PROMISES: dict[str, str] = {
     "switch-loses-records": "After a switch, every broker has every acknowledged record once.",
     # With cold data.
     "cold-data-differs": "Cold records are read, and their space is freed, as if they were in memory.",
+    # With a slow leader.
+    "job-repeated": "A healthy worker keeps its running jobs while the leader has not got round to it.",
+    "dead-member-holds": "A dead worker's records move in time, and later only while the leader is behind.",
     # With an archive.
     "archive-unreadable": "The object of every committed chunk is in the store, and is intact.",
     "archive-stuck": "Records that are due are archived once the faults have ended.",

@@ -213,6 +213,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         self.queued = False
         #: If this is set, callbacks and threads pay for their reads.
         self.disk: ColdDisk | None = None
+        #: Each callback takes this many seconds of virtual time, in which the loop runs nothing else.
+        self.callback_s = 0.0
         self._loops = loops
         self._world = loops.world
         self._source = f"timer {name}"
@@ -220,7 +222,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._ready: deque[Handle | Timer] = deque()
         self._tasks_made = 0
         self._ages: WeakKeyDictionary[asyncio.Task[Any], int] = WeakKeyDictionary()
-        self._burying = False
+        self._burying = self._is_busy = False
         self._thread = threading.get_ident()
 
     # -- time ---------------------------------------------------------------------
@@ -316,7 +318,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         """
         ready = self._ready
         count = 0
-        while ready and at_most:
+        while ready and at_most and not self._is_busy:
             at_most -= 1
             handle = ready.popleft()
             if handle._cancelled:
@@ -338,7 +340,16 @@ class SimLoop(asyncio.AbstractEventLoop):
                 )
             if self.dead:
                 break
+            if self.callback_s:
+                self._is_busy = True
+                self._world.at(self._world.now + self.callback_s, self._end_callback, self._source)
+                break
         self._loops.callbacks += count
+
+    def _end_callback(self) -> None:
+        self._is_busy = False
+        if self._ready and not self.queued:
+            self._loops.activate(self)
 
     def close_generator(self, generator: AsyncGenerator[Any, Any]) -> None:
         async def close() -> None:
@@ -368,7 +379,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         if self.dead:
             return
         self._burying = True
-        self.stopped = False
+        self.stopped = self._is_busy = False
+        self.callback_s = 0.0
         for _ in range(_CLEANUP_ROUNDS):
             self._ready = deque(handle for handle in self._ready if not isinstance(handle, Timer))
             # By age: a set has no order.

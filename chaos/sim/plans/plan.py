@@ -102,6 +102,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
     "rollbacks": (),
     "copies": (),
     "cold_data": (),
+    "slow_leader": (),
 }
 
 #: Clients draw more choices in each edition. A saved plan keeps its edition, and so repeats its run.

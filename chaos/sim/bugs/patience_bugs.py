@@ -1,0 +1,28 @@
+"""Plants bugs in a leader that is behind with its members."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+
+from holdfast.chaos.sim.bugs.planting import Planted, replaced, together
+from holdfast.cluster.delivery.membership.patience import Patience
+
+
+def _own_delay_ignored() -> AbstractContextManager[None]:
+    return replaced(Patience, "note_delay", lambda *_: None)
+
+
+def _no_patience() -> AbstractContextManager[None]:
+    return together(_own_delay_ignored(), replaced(Patience, "note_return", lambda *_: None))
+
+
+def _every_return_counts() -> AbstractContextManager[None]:
+    stock = Patience.note_return
+    return replaced(Patience, "note_return", lambda self, absence, now: stock(self, float("inf"), now))
+
+
+PLANTED = (
+    Planted("queue_expelled", "a new leader expels the members that wait in its own queue", _no_patience),
+    Planted("own_delay_ignored", "a leader holds its own delay against its members", _own_delay_ignored),
+    Planted("flapping_prolongs", "a reconnecting member prolongs a dead one's time", _every_return_counts),
+)
