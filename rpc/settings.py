@@ -191,7 +191,8 @@ class Delivery(Section, frozen=True):
     #: Used instead of `delivery.settle_delay_ms` in at-most-once groups and groups without a definition,
     #: because their consumers wait for the log entry.
     commit_delay_ms: int = 5
-    #: Time in which a member whose stream broke can reconnect and keep its records.
+    #: Time in which a member whose stream broke can reconnect and keep its records. A leader that is behind
+    #: waits up to 30 s longer.
     rejoin_ms: int = 1_500
     #: Time that a member has to finish its work in a partition that moves to another member.
     handover_ms: int = 30_000

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Coroutine
 from types import SimpleNamespace
 from typing import Any
@@ -12,6 +13,8 @@ import uvloop
 
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.errors import UnavailableError
+from holdfast.rpc.runtime.coordinator import Coordinator
 from holdfast.rpc.runtime.group_host import GroupHost
 from holdfast.storage.memory_store import MemoryStore
 
@@ -24,6 +27,9 @@ class Bridge:
     def stamp_us(self) -> int:
         return 0
 
+    def listen(self, callback: object) -> None:
+        pass
+
     def inform(self, audience: object) -> None:
         pass
 
@@ -34,8 +40,8 @@ class Bridge:
         pass
 
 
-def host() -> GroupHost:
-    return GroupHost(1, MemoryStore(), Bridge(), DeliverySettings(), StateLimits(), None)  # type: ignore[arg-type]
+def host(**more: Any) -> GroupHost:
+    return GroupHost(1, MemoryStore(), Bridge(), DeliverySettings(), StateLimits(), None, **more)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
@@ -70,3 +76,14 @@ async def test_a_fault_in_one_group_does_not_stop_the_clock_of_the_others(
     groups._tick_by(0.0)
     await asyncio.wait_for(done.wait(), 5)
     assert caplog.text.count("failed unexpectedly") == 2
+
+
+async def test_a_stream_that_awaits_its_admission_counts_as_the_leaders_delay() -> None:
+    loop = asyncio.get_running_loop()
+    coordinator = Coordinator(Bridge(), None, None)  # type: ignore[arg-type]
+    groups, delay = host(oldest_arrival=lambda: coordinator.oldest_arrival() - 60), loop.create_future()
+    groups.live.note_delay = delay.set_result  # type: ignore[method-assign]
+    with coordinator.admitting():
+        assert await asyncio.wait_for(delay, 5) >= 60
+    groups.end(UnavailableError("over"))
+    assert coordinator.oldest_arrival() == math.inf

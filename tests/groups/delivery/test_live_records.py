@@ -262,7 +262,8 @@ def test_ack_confirmations_are_piggybacked_on_the_next_delivery() -> None:
     world.leader.attach_confirmations(a.session, delivery)
     assert {delivery.settled.number, *delivery.settled.also} == numbers
     assert [(part.partition, part.offset) for part in delivery.committed.offsets] == [(0, 2)]
-    assert not (a.session.confirmed or a.session.committed)
+    assert not a.session.confirmed
+    assert not a.session.committed
     assert world.leader.next_message(a.session) is None
 
 

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from tests.support.skipping_kit import KEY, NONE
+from tests.support.skipping_kit import KEY, NONE, PARTITION
 
 from .kit import group
 
@@ -19,6 +19,20 @@ def test_an_append_wakes_one_member_of_many(ordering: int) -> None:
         world.run()
     assert [len(each.seen) for each in sleepers] == [1] * 20, "who has waited longest is next"
     assert sum(each.looks for each in sleepers) <= 3 * 20, "it looks again after each record; others sleep"
+
+
+@pytest.mark.parametrize("ordering", [KEY, NONE, PARTITION])
+def test_a_retry_wakes_few_members_of_many(ordering: int) -> None:
+    world, sleepers = group(ordering, 20)
+    world.publish("t", 0, b"k")
+    world.run()
+    (holder,) = [each for each in sleepers if each.handed]
+    for each in sleepers:
+        each.looks = 0
+    holder.nack(("t", 0, 0), delay_ms=100)
+    world.advance(1)
+    assert sum(len(each.seen) for each in sleepers) == 2
+    assert sum(each.looks > 0 for each in sleepers) <= 5
 
 
 def test_an_append_wakes_only_as_many_members_as_it_has_work_for() -> None:
