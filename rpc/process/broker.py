@@ -412,7 +412,7 @@ class Broker:
 
         def log_and_emit(event: object) -> None:
             state_log.hear(event)
-            services[ActivityService].readings.hear(event)
+            readings.hear(event)
             if events is not None:
                 events(event)
 
@@ -429,6 +429,7 @@ class Broker:
             connect=self._channels(),
         )
         self._services = services = NodeServices(node)
+        readings = services[ActivityService].readings
         self._health = HealthReporter(bridge, engine.status, ("holdfast.v1.EventBus", "holdfast.v1.Groups"))
         if self._telemetry is not None:
             # Import only when needed, because OpenTelemetry takes longer to import than the rest of the

@@ -108,9 +108,7 @@ class LiveGroup:
     def idle(self) -> bool:
         """Tell whether the group has no members and no work under way, so that it may be dropped."""
         state = self.state
-        if not state.members.empty:
-            return False
-        settled = self.settling.idle and state.rebalance.in_flight is None
+        settled = state.members.empty and self.settling.idle and state.rebalance.in_flight is None
         under_way = self.proposing.defining or self._outcomes.fencing or self.waits_for_rows
         return settled and not (self.admission.queue.waiting or under_way or self.transactions)
 

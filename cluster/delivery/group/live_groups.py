@@ -505,7 +505,7 @@ class LiveGroups:
             self._unread[group.name] = group
         else:
             self._unread.pop(group.name, None)
-        if group.idle and group.sending.limits.lasts_until() <= now:
+        if not group.state.members.sessions and group.idle and group.sending.limits.lasts_until() <= now:
             group.forget()
             del self.groups[group.name]
             self._next.pop(group.name, None)

@@ -38,6 +38,8 @@ _CLOGGED_S = 0.01
 #: After a handler's transaction, the new committed offsets wait up to this long to be sent together with the
 #: next delivery. The delay is harmless, because no handler waits for these offsets.
 _COMMITTED_DELAY_S = 0.1
+#: A timer may fire this much too early, because uvloop rounds to milliseconds.
+_EARLY_S = 0.002
 #: A message of at most this size, such as a confirmation, takes less memory than counting it in ``Egress``.
 _UNCOUNTED_BYTES = 128
 
@@ -82,7 +84,8 @@ class MemberSession:
         self._access = access
         self._heartbeat_s = settings.first_heartbeat
         self._loop = asyncio.get_running_loop()
-        self._alarm = Alarm(wake.set)
+        self._alarm = Alarm(self._ring)
+        self._waits_until = 0.0
         #: The acks that are applied only after the next delivery has been sent.
         self._deferred_settle: bus_pb2.SubscribeRequest | None = None
         self._notice_due = session.holder.credits == 0
@@ -264,12 +267,20 @@ class MemberSession:
             until = min(until, linger)
         if self._confirmations_at is not None:
             until = min(until, self._confirmations_at)
+        self._waits_until = until
         self._alarm.ring_by(until)
         self._live.wait(self._session)
         try:
             await self._wake.wait()
         finally:
             self._live.stop_waiting(self._session)
+
+    def _ring(self) -> None:
+        """Wake the stream, unless the alarm is left over from an earlier wait."""
+        if self._waits_until - self._loop.time() > _EARLY_S:
+            self._alarm.ring_by(self._waits_until)
+        else:
+            self._wake.set()
 
     def _confirmations_due(self) -> bool:
         """Tell whether to send confirmations now, because no delivery is expected to carry them soon."""

@@ -63,7 +63,7 @@ class Base:
             emit=self.events.append,
         )
         self.state = GroupState(GROUP, context)
-        self.state.definition = definition
+        self.state.redefine(definition)
         self.partition = self.state.partitions.add(KEY, "t", definition)
         self.log.load(self.partition.flow)
         self.settling = Settling(GROUP, context.limits, 0.0, 0.0)

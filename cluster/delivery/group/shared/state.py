@@ -56,6 +56,8 @@ class GroupState:
         self.context = context
         self.generation = 0
         self.definition = Definition()
+        #: If true, each partition has one owner, which alone is sent its records. ``redefine`` sets this.
+        self.owned = self.definition.ordering == Ordering.PARTITION
         self.defined = False
         self.created_us = 0
         self.before_workers: bus_pb2.GroupDefinition | None = None
@@ -85,11 +87,6 @@ class GroupState:
         self.warns_of_loss_from_us = 0
 
     @property
-    def owned(self) -> bool:
-        """Tell whether each partition has one owner, which alone is sent its records."""
-        return self.definition.ordering == Ordering.PARTITION
-
-    @property
     def is_paused(self) -> bool:
         """Tell whether an operator has paused the group, or the live group of this replay."""
         return self.limits.is_paused
@@ -108,7 +105,7 @@ class GroupState:
 
     def redefine(self, definition: Definition) -> None:
         """Adopt a definition. A live group also applies its limits."""
-        self.definition = definition
+        self.definition, self.owned = definition, definition.ordering == Ordering.PARTITION
         if live_group(self.name) == self.name:
             self.apply_limits(definition)
         for partition in self.partitions:
