@@ -212,6 +212,8 @@ class LiveGroup:
             session.holder.credits = 0
             session.holder.pauses += 1
             session.holder.share.has_paused = True
+        session.notify()
+        self.sending.turns.pass_on(session)
         self.notifications.wake()
 
     def let_go(self, session: Session, aliases: Sequence[int], now: float) -> None:
@@ -243,6 +245,7 @@ class LiveGroup:
         session.leaving = True
         session.notify()
         if not self.state.owned:  # With owners, waking others is useless until the partitions move.
+            self.sending.turns.pass_on(session)
             self.notifications.wake()
 
     # -- records that members are done with ---------------------------------

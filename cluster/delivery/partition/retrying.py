@@ -175,6 +175,11 @@ class Retrying:
         """Take the record that ``next_due`` returned off the heap; it stays armed for its tenant's turn."""
         heappop(self._armed)
 
+    @property
+    def may_have_suspects(self) -> bool:
+        """Tell whether a suspect may be armed. The heaps can still name suspects that have gone."""
+        return bool(self._rows) and any(self._suspects.values())
+
     def due_suspects(self, stamp_us: int) -> list[tuple[int, Retry]]:
         """Return the earliest armed suspect of each width that is due, with its row."""
         offsets = [self._first_due(heap, stamp_us) for heap in self._suspects.values()]

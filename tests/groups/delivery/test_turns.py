@@ -35,6 +35,19 @@ def test_a_retry_wakes_few_members_of_many(ordering: int) -> None:
     assert sum(each.looks > 0 for each in sleepers) <= 5
 
 
+@pytest.mark.parametrize("ordering", [KEY, NONE, PARTITION])
+def test_a_member_that_stops_wakes_few_of_the_others(ordering: int) -> None:
+    world, (stopping, *others) = group(ordering, 20)
+    assert stopping.session is not None
+    world.leader.pause(stopping.session, paused=True)
+    world.run()
+    world.leader.say_goodbye(stopping.session)
+    world.run()
+    stopping.disconnect(orderly=True)
+    world.run()
+    assert sum(each.looks > 0 for each in others) <= 5
+
+
 def test_an_append_wakes_only_as_many_members_as_it_has_work_for() -> None:
     world, sleepers = group(KEY, 20, credits=2)
     world.publish("t", 0, *(b"%d" % n for n in range(10)))

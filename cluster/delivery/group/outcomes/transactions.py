@@ -118,4 +118,4 @@ class Transactions:
                     # The log has the acks already. Propose the floor only so that members are told of it.
                     self._settling.floor(flow.key, flow.window.floor, now)
             self._progress.lease_ended(partition)
-            self._notifications.wake_in_turn(partition)
+            self._notifications.wake(partition)

@@ -283,7 +283,7 @@ class Sending:
             partition.flow.touch()
             # Check for a pause here, because a member without credits makes no fetch that would notice it.
             self._notifications.note_pause(partition)
-            self._notifications.wake_in_turn(partition)
+            self._notifications.wake(partition)
 
     def wake(self, session: Session) -> None:
         """Wake a member's stream after its acks or credits, unless that stream would find nothing to send."""

@@ -228,19 +228,18 @@ class Notifications:
     # -- records ------------------------------------------------------------
 
     def wake(self, partition: GroupPartition | None = None) -> None:
-        """Mark a partition as busy, and wake all members that read it. None means all partitions."""
-        self._state.partitions.mark_busy(partition)
-        self.ask(
-            self._state.members.sessions.values() if partition is None else self._state.sessions_of(partition)
-        )
-
-    def wake_in_turn(self, partition: GroupPartition) -> None:
-        """Mark a partition as busy, and wake as many of its members as there is work for."""
-        self._state.partitions.mark_busy(partition)
-        if self._state.owned:
-            self.ask(self._state.sessions_of(partition))
-        else:
-            self.call()
+        """Mark a partition as busy, or with None all of them, and wake members to fetch."""
+        state = self._state
+        state.partitions.mark_busy(partition)
+        if state.owned and partition is not None:
+            self.ask(state.sessions_of(partition))
+            return
+        for each in state.partitions if partition is None else (partition,):
+            if each.flow.retrying.may_have_suspects:
+                # Which suspects a member may have depends on that member, so none can look for the others.
+                self.ask(state.members.sessions.values())
+                return
+        self.call()
 
     def call(self) -> None:
         """Wake members to fetch from the busy partitions, as many as there is work for."""

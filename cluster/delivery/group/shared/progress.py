@@ -68,7 +68,7 @@ class FlowProgress:
             unstored.remove(freed)
             if unstored.is_awaited:
                 unstored.is_awaited = False
-                self._notifications.wake_in_turn(partition)
+                self._notifications.wake(partition)
 
         receipt = Receipt(stored)
         self._settling.follow(partition.key, receipt)
@@ -227,7 +227,7 @@ class FlowProgress:
             if partition is not None:
                 for charged in partition.flow.let_go(stamp_us):
                     self.charge(partition, charged, log_pb2.RETRY_CAUSE_LET_GO, now)
-                self._notifications.wake_in_turn(partition)
+                self._notifications.wake(partition)
 
     def next_due(self, now: float) -> float | None:
         """Return when the first retry is due by this node's clock; caching keeps the timer stable."""

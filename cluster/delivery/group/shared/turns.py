@@ -1,8 +1,8 @@
 """Wakes members that wait for records one by one, as many as there is work for.
 
-In a group without owners, any member can take a record. Waking all members for each append or retry would
-cost more than the delivery, because the first takes everything. So only the longest-waiting member is woken.
-If it finds records, the next member gets a turn.
+In a group without owners, any member can take a record. Waking all members for each append, retry or
+departure would cost more than the delivery, because the first takes everything. So only the longest-waiting
+member is woken. If it finds records, the next member gets a turn.
 """
 
 from __future__ import annotations

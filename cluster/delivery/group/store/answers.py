@@ -211,16 +211,7 @@ class ProposalOutcomes:
         self.state.context.report(OffsetsCommitted(self.state.name, len(it.portions), now - it.began))
         if it.charges:
             self._report(made, now)
-            self._wake_for(it.charges)
-
-    def _wake_for(self, charges: list[Charge]) -> None:
-        """Wake members for the records that stored charges have made ready, or no longer block."""
-        if any(charge.cause not in _CAUSES for charge in charges):
-            self._notifications.wake()  # A lost record may be a suspect, which concerns every member.
-            return
-        for key in dict.fromkeys(charge.key for charge in charges):
-            if (partition := self.state.partitions.get(key)) is not None:
-                self._notifications.wake_in_turn(partition)
+            self._notifications.wake()
 
     def _report(self, charges: list[Charge], now: float) -> None:
         causes = Counter(_CAUSES[charge.cause] for charge in charges if charge.cause in _CAUSES)
