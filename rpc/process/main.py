@@ -15,7 +15,7 @@ import uvloop
 from holdfast.errors import RemovedError
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.node.caller import Port
-from holdfast.rpc.process import call_intake, garbage, logs, systemd
+from holdfast.rpc.process import call_intake, garbage, grpc_wakeups, logs, systemd
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.process.malloc import give_back, keep_freed_memory
 from holdfast.rpc.settings import Settings, Telemetry
@@ -43,6 +43,7 @@ def run(settings: Settings) -> None:
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     keep_freed_memory()
+    grpc_wakeups.drain_at_each_read()
     descriptors.raise_limit()
     logs.configure(settings.log, settings.node_id)
     systemd.start_keepalives()
