@@ -139,7 +139,7 @@ class FleetDrill(Drill):
             scene.say(f"the fleet runs: {shape}")
             scene.facts["rate"] = rate = self._rate or round(await _measure_capacity(scene, fleet) / 2)
             # The search has overloaded the machine on purpose, so its starved workers were not healthy.
-            fleet.ledger = Ledger(shape)
+            fleet.forget()
             for part in (partial(self._go_through_steps, scene, fleet, rate), fleet.finish):
                 try:
                     await part()

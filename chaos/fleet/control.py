@@ -17,7 +17,7 @@ import msgspec
 from holdfast.chaos import released
 from holdfast.chaos.fleet import messages
 from holdfast.chaos.fleet.ledger import Ledger
-from holdfast.chaos.fleet.messages import Note, Obeyed, Order, Plan
+from holdfast.chaos.fleet.messages import ORDER_SECONDS, Answer, Note, Order, Plan
 from holdfast.chaos.fleet.shape import Shape
 from holdfast.chaos.keeper import Keeper
 from holdfast.errors import DeadlineExceededError, InternalError
@@ -26,18 +26,17 @@ from holdfast.errors import DeadlineExceededError, InternalError
 _MEMBERS_OF_PROCESS = 150
 #: A deploy replaces a quarter of the workers at a time, as Kubernetes does by default.
 _WAVES = 4
-_ORDER_SECONDS = 120.0
 #: An event counts as lost if no waiting event has been handled for this long.
 _STALL_SECONDS = 45.0
 _POLL_SECONDS = 0.1
-_NOTES = msgspec.json.Decoder(list[Note | Obeyed])
+_NOTES = msgspec.json.Decoder(list[Note | Answer])
 
 
 class Fleet:
     """Controls the clients. ``running_fleet`` makes one.
 
     Attributes:
-        ledger: gets the clients' notes. Replace it only while no event is under way.
+        ledger: gets the clients' notes.
     """
 
     def __init__(self, shape: Shape, processes: Sequence[Process], log: Path) -> None:
@@ -45,8 +44,8 @@ class Fleet:
         self.pids = [process.pid for process in processes]
         self._processes, self._log = processes, log
         self._workers, self._version = list(range(len(shape.workers))), 1
-        #: Gets True for each process that has obeyed, and False for one that has ended.
-        self._answers: asyncio.Queue[bool] = asyncio.Queue()
+        #: Gets the answer of each process, or None if it has ended.
+        self._answers: asyncio.Queue[Answer | None] = asyncio.Queue()
 
     async def start(self) -> None:
         """Start all clients, and wait until each group has handled a first event."""
@@ -100,6 +99,11 @@ class Fleet:
         await self._order(messages.SetJobs(flowing=False))
         await self.catch_up(with_jobs=True)
 
+    def forget(self) -> None:
+        """Begin a new ledger, which keeps only the clients' errors. No event may be under way."""
+        failures, self.ledger = self.ledger.failures, Ledger(self.ledger.shape)
+        self.ledger.failures = failures
+
     async def _order(self, order: Order) -> None:
         """Have all processes carry out an order.
 
@@ -111,14 +115,15 @@ class Fleet:
             assert process.stdin is not None
             if process.returncode is None:
                 process.stdin.write(msgspec.json.encode(order) + b"\n")
-        try:
-            async with asyncio.timeout(_ORDER_SECONDS):
-                for _ in self._processes:
-                    if not await self._answers.get():
-                        raise InternalError(f"a process of the fleet has ended:\n{self._log_tail()}")
-        except TimeoutError:
-            what = f"{type(order).__name__} took more than {_ORDER_SECONDS:g} s"
-            raise DeadlineExceededError(f"the fleet's order {what}:\n{self._log_tail()}") from None
+        answers = []
+        for _ in self._processes:
+            # A process gives up by itself, unless its event loop hangs.
+            if (answer := await asyncio.wait_for(self._answers.get(), 2 * ORDER_SECONDS)) is None:
+                tail = "\n".join(self._log.read_text(errors="replace").splitlines()[-15:])
+                raise InternalError(f"a process of the fleet has ended:\n{tail}")
+            answers.append(answer.is_done)
+        if not all(answers):
+            raise DeadlineExceededError(f"the order {type(order).__name__} took over {ORDER_SECONDS:g} s")
 
     async def listen(self, process: Process) -> None:
         """Take a process's notes until it ends."""
@@ -126,15 +131,12 @@ class Fleet:
         try:
             while (line := await process.stdout.readline()).endswith(b"\n"):
                 for note in _NOTES.decode(line):
-                    if isinstance(note, Obeyed):
-                        self._answers.put_nowait(True)
+                    if isinstance(note, Answer):
+                        self._answers.put_nowait(note)
                     else:
                         self.ledger.add(note)
         finally:
-            self._answers.put_nowait(False)
-
-    def _log_tail(self) -> str:
-        return "\n".join(self._log.read_text(errors="replace").splitlines()[-15:])
+            self._answers.put_nowait(None)
 
 
 @asynccontextmanager

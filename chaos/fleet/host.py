@@ -12,7 +12,7 @@ import os
 import random
 import sys
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from typing import Any, Literal, Protocol
 
@@ -20,7 +20,18 @@ import msgspec
 import uvloop
 
 from holdfast.chaos.fleet import messages
-from holdfast.chaos.fleet.messages import Call, Event, Failure, Lag, Note, Obeyed, Order, Plan, Stopping
+from holdfast.chaos.fleet.messages import (
+    ORDER_SECONDS,
+    Answer,
+    Call,
+    Event,
+    Failure,
+    Lag,
+    Note,
+    Order,
+    Plan,
+    Stopping,
+)
 from holdfast.chaos.fleet.shape import Feed, Group
 from holdfast.rpc.node.descriptors import raise_limit
 
@@ -91,7 +102,7 @@ class Host:
         numbers = range(plan.number, plan.shape.publishers, plan.processes)
         self._publishers = {number: clients.publisher(number) for number in numbers}
         self._workers: dict[str, tuple[Worker, asyncio.Task[None]]] = {}
-        self._notes: list[Note | Obeyed] = []
+        self._notes: list[Note | Answer] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._publishes: set[asyncio.Task[None]] = set()
         self._flows: dict[str, asyncio.Task[None]] = {}
@@ -106,8 +117,11 @@ class Host:
         await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
         self._spawn(self._tick())
         while line := await lines.readline():
-            await self._obey(msgspec.json.decode(line, type=Order))
-            self._notes.append(Obeyed())
+            try:
+                await asyncio.wait_for(self._obey(msgspec.json.decode(line, type=Order)), ORDER_SECONDS)
+                self._notes.append(Answer(is_done=True))
+            except TimeoutError:
+                self._notes.append(Answer(is_done=False))
             self._send_notes()
 
     async def _obey(self, order: Order) -> None:
@@ -244,8 +258,9 @@ class Host:
         return task
 
 
-async def _all_ended(tasks: Sequence[Awaitable[None]]) -> None:
-    await asyncio.gather(*tasks, return_exceptions=True)  # Their errors have become notes.
+async def _all_ended(tasks: Sequence[asyncio.Task[None]]) -> None:
+    if tasks:
+        await asyncio.wait(tasks)
 
 
 def main(make_clients: Callable[[Plan], Clients]) -> None:

@@ -11,6 +11,8 @@ import msgspec
 
 from holdfast.chaos.fleet.shape import Shape
 
+ORDER_SECONDS = 120.0
+
 
 class Plan(msgspec.Struct, frozen=True):
     """Tells a process its part: each worker and publisher whose number leaves the remainder ``number``."""
@@ -121,8 +123,10 @@ class Failure(_Message, frozen=True):
     text: str
 
 
-class Obeyed(_Message, frozen=True):
-    """Says that the last order has been carried out."""
+class Answer(_Message, frozen=True):
+    """Says that the last order has been carried out, or was given up after ``ORDER_SECONDS``."""
+
+    is_done: bool
 
 
 Note = Event | Call | Stopping | Lag | Failure
