@@ -63,3 +63,11 @@ def test_the_clients_of_the_last_release_survive_too(drill, tmp_path):
     assert broken == set()
     # The tracebacks of the failed calls show whose client has run.
     assert str(released.source(released.LAST_RELEASE)) in (tmp_path / "fleet.log").read_text()
+
+
+@pytest.mark.release
+@pytest.mark.usefixtures("released_tree")
+def test_the_drill_sees_that_the_brokers_of_release_1_1_repeat_jobs(drill):
+    facts, broken = drill(brokers_of=released.OF_LEVEL[10], members=1_000, rate=20, steps="kill")
+    assert broken >= {"repeated-call"}
+    assert facts["repeated_jobs"]
