@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import AbstractContextManager
+from dataclasses import replace
 
 from holdfast.chaos.sim.bugs.planting import Planted, replaced, together
+from holdfast.cluster.delivery.membership.members import Seat
 from holdfast.cluster.delivery.membership.patience import Patience
 
 
@@ -18,7 +21,11 @@ def _no_patience() -> AbstractContextManager[None]:
 
 def _every_return_counts() -> AbstractContextManager[None]:
     stock = Patience.note_return
-    return replaced(Patience, "note_return", lambda self, absence, now: stock(self, float("inf"), now))
+
+    def note_return(self: Patience, seat: Seat, now: float) -> None:
+        stock(self, replace(seat, away_since=-math.inf, line=-1), now)
+
+    return replaced(Patience, "note_return", note_return)
 
 
 PLANTED = (

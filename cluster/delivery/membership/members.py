@@ -33,6 +33,7 @@ class Seat:
         leased_until: the ghost and the seat are kept until this time, because the ghost has a stored lease of
             ``Receive``, or has announced a reconnection.
         last_lease: the session and the number of the lease that a receiver's row had when it was loaded.
+        line: the number of the last line in which the member's return has counted; see ``patience.py``.
     """
 
     member: str
@@ -48,6 +49,7 @@ class Seat:
     leased_until: float = 0.0
     last_lease: tuple[str, int] | None = None
     topics: tuple[str, ...] = ()
+    line: int = 0
 
 
 class Members:

@@ -14,15 +14,17 @@ Suppose that a member has 1.5 s to return, and that D has died together with the
      1.2  B returns late                   1.7
      1.6  C returns late                   2.1
      1.7  C's stream breaks again          2.1
-     1.9  C returns, which is not late     2.1
+     1.9  C returns again                  2.1
 
-A return is late after two thirds of the time, and adds only one third. So a member that keeps reconnecting
-cannot keep the wait open.
+A return is late after two thirds of the time, and holds the line open for one third. Each member counts once
+in a line, so members that keep reconnecting cannot hold it open.
 """
 
 from __future__ import annotations
 
 import math
+
+from holdfast.cluster.delivery.membership.members import Seat
 
 #: No deadline is postponed by more than this many seconds.
 LONGEST = 30.0
@@ -46,11 +48,16 @@ class Patience:
         self._span = rejoin / 3
         self._line_until = self._delayed_until = self._delayed_at = -math.inf
         self._delay = self._extension = 0.0
+        self._line = 0
 
-    def note_return(self, absence: float, now: float) -> None:
-        """Note that a member has returned in time, after so many seconds."""
-        if absence >= self._late_return:
-            self._line_until = now + self._span
+    def note_return(self, seat: Seat, now: float) -> None:
+        """Note that a member has returned before it was expelled."""
+        if now - seat.away_since < self._late_return:
+            return
+        if self.heard_until(now) >= self._line_until:
+            self._line += 1
+        if seat.line != self._line:
+            seat.line, self._line_until = self._line, now + self._span
 
     def note_delay(self, seconds: float, now: float) -> None:
         """Note that the leader has kept some work waiting for so many seconds."""

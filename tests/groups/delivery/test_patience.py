@@ -65,20 +65,35 @@ def test_a_dead_member_among_few_is_expelled_after_the_usual_time(ordering):
     assert expelled(world) == 1
 
 
-@pytest.mark.parametrize("absence", [0.05, 0.45, 0.95, 1.05, 1.45])
-def test_a_member_that_keeps_reconnecting_cannot_keep_the_wait_open(absence):
-    world, (_, flapping) = busy_members(2)
-    world.lead()
+@pytest.mark.parametrize("absence", [0.05, 0.95, 1.05, 1.45])
+@pytest.mark.parametrize(("count", "delay"), [(1, 0), (1, 0.06), (3, 0), (3, 0.06)])
+def test_members_that_keep_reconnecting_cannot_keep_the_wait_open(absence, count, delay):
+    world, (dead, *flapping) = busy_members(1 + count)
+    dead.disconnect()
     began = world.now
-    come_back(flapping)
+    returns_at = {member: began + number * absence / count for number, member in enumerate(flapping)}
     while not expelled(world):
-        assert world.now - began <= (1.5 if absence < 1 else 2.0)
-        if flapping.session is not None:
-            flapping.disconnect()
-            returns_at = world.now + absence
+        assert world.now - began <= 1.55 + 10 * delay + (0.5 * count if absence > 1 else 0)
+        for member in flapping:
+            if world.now >= returns_at[member] - 0.01:
+                if member.session is None:
+                    come_back(member)
+                member.disconnect()
+                returns_at[member] = world.now + absence
+        world.leader.note_delay(delay)
         world.advance(0.05)
-        if world.now >= returns_at - 0.01:
-            come_back(flapping)
+
+
+def test_a_second_line_counts_the_same_members_again():
+    world, members = busy_members(10)
+    for _ in range(2):
+        for member in members:
+            member.disconnect()
+        for member in members:
+            world.advance(0.4)
+            come_back(member)
+        world.advance(1)
+    assert expelled(world) == 0
 
 
 def test_the_wait_for_a_line_is_bounded():

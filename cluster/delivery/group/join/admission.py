@@ -75,7 +75,7 @@ class MemberAdmission:
                 for partition in state.partitions:
                     self._progress.pass_trimmed(reader, partition, now)
         if session.hello.welcomed and present.awaits(session.member):
-            self._patience.note_return(now - present.seats[session.member].away_since, now)
+            self._patience.note_return(present.seats[session.member], now)
         earlier, seated = present.arrive(session)
         if earlier is not None and earlier.stored is not None and session.hello.by_calls:
             # This leader has restored the stored lease of a `Receive` call. The new receiver takes it over.
