@@ -100,6 +100,13 @@ def test_a_stopping_worker_waits_for_no_tick_and_no_probe(scene, after):
     assert scene.confirmed()[:2] == [1, 2]
 
 
+def test_a_fork_waits_for_no_later_message(scene):
+    scene.start()
+    scene.publish(then_wait=0.6)
+    (stream,) = (member.link for member in scene.bus._session.subscriptions)
+    assert scene.sim.run_until(scene.process.loop.create_task(stream.prepare_for_fork()).done, 0.05)
+
+
 def test_a_leader_that_hands_over_sends_the_confirmations_first(scene):
     scene.start()
     scene.publish(then_wait=0.6)

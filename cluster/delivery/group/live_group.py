@@ -256,9 +256,7 @@ class LiveGroup:
         Raises:
             InvalidArgumentError: the message is malformed.
         """
-        self.hear(session, now)
-        if message.reconnects:
-            session.awaited_until = now + self.state.definition.ack_timeout_ms / 1_000
+        self._hear_settle(session, message, now)
         held = session.holder.in_flight
         try:
             self.acks.take(session, message, now)
@@ -266,10 +264,15 @@ class LiveGroup:
         finally:
             self.proposing.propose_due(now)
 
-    def answer_probe(self, session: Session, number: int, now: float) -> None:
+    def answer_probe(self, session: Session, probe: bus_pb2.Settle, now: float) -> None:
         """Renew a member's leases, and confirm that to the member."""
+        self._hear_settle(session, probe, now)
+        session.answer_probe(probe.number)
+
+    def _hear_settle(self, session: Session, message: bus_pb2.Settle, now: float) -> None:
         self.hear(session, now)
-        session.answer_probe(number)
+        if message.reconnects:
+            session.awaited_until = now + self.state.definition.ack_timeout_ms / 1_000
 
     def flush_acks(self, now: float) -> None:
         """Propose the queued acks and nacks as soon as the group may propose."""

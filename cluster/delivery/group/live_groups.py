@@ -145,7 +145,7 @@ class LiveGroups:
         """
         group, now = self._of[session], self._clock()
         if _is_probe(message):
-            group.answer_probe(session, message.number, now)
+            group.answer_probe(session, message, now)
             return
         try:
             group.settle(session, message, now)
@@ -541,5 +541,5 @@ class LiveGroups:
 
 def _is_probe(message: bus_pb2.Settle) -> bool:
     """Tell whether a Settle asks only for an answer, and so changes nothing that a timer depends on."""
-    has_work = message.acks or message.nacks or message.extensions or message.reconnects
+    has_work = message.acks or message.nacks or message.extensions
     return not has_work and message.may_wait and message.number > 0

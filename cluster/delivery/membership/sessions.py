@@ -123,6 +123,15 @@ class Session:
         is_urgent = self.is_probing or self.leaving or self.assignment_due or self._outgoing
         return self.may_wait and not is_urgent and len(self.confirmed) < MAX_WAITING // 2
 
+    @property
+    def has_held_confirmations(self) -> bool:
+        """Tell whether confirmations have waited for the next message, which must not overtake them.
+
+        The answer to a probe goes last instead. It lets the member begin records, so the member must first
+        hear of an assignment or a recall that takes records away.
+        """
+        return self.may_wait and not self.is_probing and bool(self.confirmed or self.committed)
+
     def send(self, **kind: Any) -> None:
         """Queue a message, by the name it has in SubscribeResponse."""
         self.put(bus_pb2.SubscribeResponse(**kind))

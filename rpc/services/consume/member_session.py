@@ -240,9 +240,7 @@ class MemberSession:
 
     def _held_confirmations(self) -> bytes | None:
         """Return the confirmations that wait for another message, because none has come or will come."""
-        session = self._session
-        is_held = session.may_wait and (session.confirmed or session.committed)
-        return self._next_control(confirmations=True) if is_held else None
+        return self._next_control(confirmations=True) if self._session.has_held_confirmations else None
 
     async def _let_others_run(self, empty: Fetched) -> None:
         """Yield after an unfinished fetch, or queue for filter budget without blocking heartbeats."""

@@ -95,3 +95,16 @@ def test_an_ack_waits_for_no_tick_on_an_idle_leader_or_if_its_member_waits():
     store(other, 100.0)
     assert due_after_an_ack(awaited, 100.1, may_wait=False) == pytest.approx(100.11)
     assert due_after_an_ack(later, 100.5) == pytest.approx(100.51)
+
+
+@pytest.mark.parametrize("probes", [False, True])
+def test_a_recall_follows_held_confirmations_but_precedes_the_answer_to_a_probe(probes):
+    member = member_with_a_record()
+    member.session.may_wait, member.told = True, []
+    member.session.confirm(7)
+    member.session.send(revoking=bus_pb2.Revoking(is_recall=True))
+    if probes:
+        member.settle(may_wait=True)
+    member.pump()
+    kinds = [message.WhichOneof("kind") for message in member.told]
+    assert kinds == (["revoking", "settled"] if probes else ["settled", "revoking"])

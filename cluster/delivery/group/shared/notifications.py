@@ -40,8 +40,7 @@ class Notifications:
         Args:
             confirmations: include confirmed acks and committed offsets, because no delivery will carry them.
         """
-        if confirmations and session.may_wait and (session.committed or session.confirmed):
-            # These have waited for the next message, and must not be overtaken by it.
+        if confirmations and session.has_held_confirmations:
             return self._confirmations(session)
         response = session.take()
         if response is not None:
