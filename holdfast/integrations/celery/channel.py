@@ -20,6 +20,7 @@ from holdfast.errors import ConfigurationError, PermissionDeniedError, UnknownGr
 from holdfast.integrations.celery.bindings import Binding, Bindings
 from holdfast.integrations.celery.broadcasts import Broadcasts
 from holdfast.integrations.celery.events import Event, EventSender
+from holdfast.integrations.celery.hidden_arguments import keep_hidden
 from holdfast.integrations.celery.prefetch import Prefetch
 from holdfast.integrations.celery.readers import QueueReader, Reader, close_readers
 from holdfast.integrations.task_queues import TaskQueues, key_of, logger
@@ -173,6 +174,8 @@ class Channel(virtual.Channel):
         headers, kind = message["headers"], self.typeof(exchange).type
         is_task = "task" in headers
         _warn_of_ignored(message["properties"], is_task)
+        if is_task:
+            keep_hidden(headers)
         if kind == "fanout" and exchange.endswith(_CONTROL):
             self._cancel_revoked(message)
         self._inplace_augment_message(message, exchange, routing_key)

@@ -33,7 +33,7 @@ def make_app(address, folder, **options):
 
     @app.task(name="mail", shared=False, bind=True)
     def mail(self, address, password):
-        raise self.retry(countdown=900 if self.request.retries else 0, argsrepr=self.request.argsrepr)
+        raise self.retry(countdown=900 if self.request.retries else 0)
 
     @app.task(name="crash", shared=False)
     def crash():

@@ -20,6 +20,7 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import ConfigurationError, NotDeliveredError, PermissionDeniedError, UnavailableError
 from holdfast.integrations.celery import ignored_options, readers, transport
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues
+from holdfast.text.task_calls import task_in
 from tests.support.waiting import eventually_sync
 from tests.tasks.e2e.celery_app import make_app
 from tests.tasks.e2e.conftest import waiting
@@ -63,6 +64,25 @@ def test_an_id_is_the_key_of_a_task_and_of_its_retries(app, bus, prefix):
     app.control.revoke(["a/b", "in a chord"])
     assert [task.key for task in bus.delayed(topic)] == [b"in a chord"] * 2
     assert (bus.erase(topic, "a/b").records, bus.erase(topic, "in a chord").delayed) == (2, 2)
+
+
+@pytest.mark.parametrize(
+    ("options", "shown"),
+    [
+        ({}, "(***) {***}"),
+        ({"argsrepr": "(again)"}, "(again) {***}"),
+        ({"kwargs": {"more": 2}}, "(***) {'more': 2}"),
+        ({"task_id": "another"}, "(['secret'],) {'more': 'secret'}"),
+    ],
+)
+def test_a_retry_hides_the_arguments_that_its_task_hid(app, bus, prefix, options, shown):
+    @app.task(name="again", shared=False, bind=True)
+    def again(self, numbers, more=0):
+        self.request.update(is_eager=False, argsrepr="(***)", kwargsrepr="{***}")
+        self.retry(countdown=900, throw=False, **options)
+
+    again.apply([["secret"]], {"more": "secret"}, throw=True)
+    assert [task_in(task.value).arguments for task in bus.delayed(f"{prefix}celery")] == [shown]
 
 
 def test_an_id_of_any_length_and_one_of_the_first_protocol_become_keys(app, bus, prefix):
