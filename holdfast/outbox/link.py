@@ -7,9 +7,11 @@ import inspect
 import logging
 from collections.abc import Callable
 from concurrent.futures import Executor
+from contextlib import AbstractContextManager
 from typing import Any, TypeVar, cast
 
 from holdfast.client.handlers.definition.classify import describe
+from holdfast.client.telemetry.long_waits import reporting_wait
 from holdfast.common.daemon_thread import DaemonThread
 from holdfast.common.tasks import retrieve_exception
 from holdfast.database.errors import DatabaseError
@@ -26,6 +28,14 @@ _T = TypeVar("_T")
 _ATTEMPT_PAUSES = (3.0,) * 6 + (10.0,) * 14
 #: A connection that has not closed after this many seconds is cut.
 _CLOSE_SECONDS = 5.0
+
+
+def awaiting_outbox(
+    operation: str, table: str, warn: Callable[[float], None]
+) -> AbstractContextManager[None]:
+    """Count and log a block that waits long for an outbox's database."""
+    about: dict[str, str | int] = {"operation": operation, "table": table}
+    return reporting_wait(asyncio.get_running_loop().call_later, warn, about)
 
 
 def _is_async(connection: object) -> bool:

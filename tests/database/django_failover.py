@@ -1,11 +1,14 @@
-"""Loses the database's machine under Django's relay and pruning. Its argument is PostgreSQL's port."""
+"""Loses the database's machine under Django's relay and pruning.
+
+Its arguments are PostgreSQL's port, and the name of a database, which chooses the settings.
+"""
 
 import asyncio
 import sys
-from importlib.util import find_spec
 from unittest.mock import Mock
 
 import django
+import psycopg
 from django.conf import settings
 from django.core.management import call_command
 from django.db import connection, connections
@@ -19,15 +22,29 @@ sockets.LIMITS = SHORT_LIMITS
 proxy = DatabaseProxy(int(sys.argv[1]))
 direct = {
     "ENGINE": "django.db.backends.postgresql",
-    "NAME": "django",
+    "NAME": sys.argv[2],
     "USER": "holdfast",
     "HOST": "127.0.0.1",
 }
-pool = {"OPTIONS": {"pool": {"min_size": 5}}} if find_spec("psycopg_pool") else {"CONN_MAX_AGE": None}
+
+
+class Redirected(psycopg.Connection):
+    @classmethod
+    def connect(cls, conninfo, **parameters):
+        return super().connect(conninfo, **parameters | {"dbname": "custom_pool"})
+
+
+custom = {"min_size": 5, "connection_class": Redirected, "conninfo": lambda: "user=holdfast"}
+chosen = {
+    "without_pool": {"CONN_MAX_AGE": None},
+    "plain_pool": {"OPTIONS": {"pool": {"min_size": 5}}},
+    # Only the pool's options know the user and the database.
+    "custom_pool": {"USER": "", "NAME": "missing", "OPTIONS": {"pool": custom}},
+}[sys.argv[2]]
 settings.configure(
     INSTALLED_APPS=["holdfast.integrations.django", "holdfast.integrations.django.tables"],
     DATABASES={
-        "default": direct | pool | {"PORT": proxy.port, "CONN_HEALTH_CHECKS": True},
+        "default": direct | chosen | {"PORT": proxy.port, "CONN_HEALTH_CHECKS": True},
         "direct": direct | {"PORT": sys.argv[1]},
     },
     HOLDFAST={},

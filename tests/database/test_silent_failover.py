@@ -14,8 +14,10 @@ from unittest.mock import Mock
 import psycopg
 import pytest
 import sqlalchemy as sa
+from psycopg_pool import ConnectionPool
 
 from holdfast.database import sockets
+from holdfast.integrations.sqlalchemy import relaying
 from holdfast.integrations.sqlalchemy.engines import off_loop
 from holdfast.outbox import DatabaseError, PostgresOutbox, Relay, SqlAlchemyOutbox
 from tests.database.conftest import POSTGRES_DRIVERS
@@ -99,6 +101,19 @@ async def test_a_relay_of_psycopg_resumes(site, proxy):
         await relayed(site)
         proxy.lose_machine()
         await relayed(site)
+
+
+@pytest.mark.parametrize("driver", ["psycopg"])
+async def test_a_relay_resumes_with_a_full_pool_of_psycopg(site, proxy):
+    dsn = f"host=127.0.0.1 port={proxy.port} user=holdfast dbname=postgres"
+    with ConnectionPool(dsn, min_size=6, check=ConnectionPool.check_connection, close_returns=True) as pool:
+        pool.wait()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("holdfast.outbox.link._ATTEMPT_PAUSES", (60,))  # No second attempt can help.
+            async with Relay(Accepting(), PostgresOutbox(), pool.getconn)._running(Mock()):
+                await relayed(site)
+                proxy.lose_machine()
+                await relayed(site)
 
 
 @in_task_and_thread
@@ -185,6 +200,17 @@ async def test_a_relay_that_hangs_behind_a_proxy_says_so_and_can_stop(site, prox
     await eventually(lambda: "holdfast-relay" not in [each.name for each in threading.enumerate()])
 
 
+@on_postgres
+async def test_a_worker_without_a_relay_says_that_its_look_hangs_and_can_stop(
+    site, proxy, monkeypatch, caplog
+):
+    monkeypatch.setattr("holdfast.client.telemetry.long_waits.REPORT_SECONDS", 0.1)
+    monkeypatch.setattr(relaying, "_LOOK_SECONDS", 0)
+    proxy.hang()
+    async with asyncio.timeout(30), relaying.watching(site.engine, "holdfast_outbox"):
+        await eventually(lambda: "has not answered a look for waiting rows for 0.2 s" in caplog.text)
+
+
 @pytest.mark.parametrize("driver", ["psycopg"])
 def test_a_lost_connection_is_not_replaced_with_one_that_lacks_the_lock(site):
     with site.plain.connect() as connection:
@@ -195,15 +221,12 @@ def test_a_lost_connection_is_not_replaced_with_one_that_lacks_the_lock(site):
             site.database.take(connection, 1, ())
 
 
-def test_djangos_relay_and_pruning_resume(postgres):
+@pytest.mark.parametrize("name", ["without_pool", "plain_pool", "custom_pool"])
+def test_djangos_relay_and_pruning_resume(postgres, name):
     with psycopg.connect(postgres.dsn, autocommit=True) as connection:
-        connection.execute("CREATE DATABASE django")
-    command = [
-        sys.executable,
-        "-m",
-        "tests.database.django_failover",
-        sa.make_url(postgres.url).query["port"],
-    ]
+        connection.execute(f"CREATE DATABASE {name}")
+    port = sa.make_url(postgres.url).query["port"]
+    command = [sys.executable, "-m", "tests.database.django_failover", port, name]
     variables = os.environ | {"DJANGO_ALLOW_ASYNC_UNSAFE": "1"}
     assert subprocess.check_output(command, env=variables, text=True, timeout=100) == "0\n"
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from contextvars import ContextVar
 from unittest.mock import Mock
 
 import pytest
@@ -82,6 +83,17 @@ async def test_a_forgotten_include_gets_a_warning_when_a_row_waits(site, caplog,
         assert "runs no relay" not in caplog.text
         await asyncio.to_thread(put, site)  # The worker's read must be able to end meanwhile.
         await eventually(lambda: "add bus.include(database)" in caplog.text)
+
+
+@pytest.mark.parametrize("driver", ["aiosqlite", "pysqlite"])
+async def test_an_engines_listeners_see_the_callers_context(site):
+    tenant, seen = ContextVar("tenant", default=None), []
+    plain = getattr(site.engine, "sync_engine", site.engine)
+    sa.event.listen(plain, "begin", lambda _: seen.append(tenant.get()))
+    tenant.set("acme")
+    await relaying._oldest_row(site.engine, "holdfast_outbox")
+    await relaying.off_loop(site.engine, lambda engine: engine.dispose())
+    assert seen == ["acme"]
 
 
 @pytest.mark.parametrize("driver", ["psycopg_async", "psycopg"])

@@ -107,7 +107,7 @@ class ClientMetrics:
         self._database_waits = _Counter(
             meter,
             "holdfast.database.long_waits",
-            "Periods of 30 seconds in which a relay's statement or a handler's pruning did not end",
+            "Periods of 30 seconds in which a statement on an outbox or a handler's pruning did not end",
             "{wait}",
         )
         self._outboxes: dict[tuple[str, str], tuple[float, float]] = {}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from types import SimpleNamespace
 from typing import Any
 
 from django.db import connections
@@ -29,12 +30,22 @@ def connect_anew(alias: str) -> Any:
     """
     connection = connections.create_connection(alias)
     options = dict(connection.settings_dict["OPTIONS"])
-    pool = options.pop("pool", None)
-    # Only the pool knows how to use its own class of connections, which may fetch a password.
-    if pool and not (isinstance(pool, Mapping) and "connection_class" in pool):
+    if pool := options.pop("pool", None):
         connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
+        if connection.vendor == "postgresql" and isinstance(pool, Mapping):
+            connection.Database = _connecting_as(pool, connection.Database)
     connection.ensure_connection()
     return connection
+
+
+def _connecting_as(pool: Mapping[str, Any], driver: Any) -> Any:
+    """Return the driver with the ``connect`` of a pool, whose options may fetch a short-lived password."""
+    opener, conninfo = pool.get("connection_class", driver), pool.get("conninfo", "")
+
+    def connect(**parameters: Any) -> Any:
+        return opener.connect(conninfo() if callable(conninfo) else conninfo, **parameters)
+
+    return SimpleNamespace(**vars(driver) | {"connect": connect})
 
 
 def wake_relay() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextvars import copy_context
 from typing import Any, TypeVar
 
 from sqlalchemy import Connection, Engine, event
@@ -48,11 +49,11 @@ def transact(connect: Callable[[], Connection], work: Callable[[Connection], _T]
 
 
 async def off_loop(engine: Engine | AsyncEngine, work: Callable[[Engine], _T]) -> _T:
-    """Call a function with the synchronous form of an engine."""
+    """Call a function with the synchronous form of an engine. Its listeners see the caller's context."""
     if isinstance(engine, AsyncEngine):
         return await greenlet_spawn(work, engine.sync_engine)
     with DaemonThread("holdfast-database") as thread:
-        return await asyncio.get_running_loop().run_in_executor(thread, work, engine)
+        return await asyncio.get_running_loop().run_in_executor(thread, copy_context().run, work, engine)
 
 
 async def in_transaction(engine: Engine | AsyncEngine, work: Callable[[Connection], _T]) -> _T:

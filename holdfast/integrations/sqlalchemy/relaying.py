@@ -18,6 +18,7 @@ from holdfast.database.sockets import limiting_silence
 from holdfast.database.untraced import untraced
 from holdfast.integrations.connections import SESSION, shares_sessions
 from holdfast.integrations.sqlalchemy.engines import connect_anew, off_loop, transact
+from holdfast.outbox.link import awaiting_outbox
 from holdfast.outbox.sqlalchemy import SqlAlchemyOutbox
 
 logger = logging.getLogger("holdfast.integrations")
@@ -111,4 +112,10 @@ async def _oldest_row(engine: Engine | AsyncEngine, table: str) -> int | None:
         with untraced():
             return transact(plain.connect, read)
 
-    return await off_loop(engine, look)
+    def warn(seconds: float) -> None:
+        text = "outbox %s: the database has not answered a look for waiting rows for %g s"
+        logger.warning(text, table, seconds)
+
+    # The look uses the program's pool, because a new connection for each look would cost the database more.
+    with awaiting_outbox("look", table, warn):
+        return await off_loop(engine, look)
