@@ -75,8 +75,10 @@ marks.create(consumer="g", topic="in", part=0, off=1, append_us=1, at="2001-01-0
 if connection.pool:
     connection.close()
     connection.pool.wait()
+    connection.pool.pop_stats()
 asyncio.run(main())
 Inbox("g").prune({("in", 0): 5})  # This thread's own connection is dead too.
+assert not connection.pool or not connection.pool.get_stats().get("requests_num"), "the pool was used"
 print(marks.filter(part=0).count())
 proxy.close()
 connections.close_all()
