@@ -76,6 +76,19 @@ def test_a_woken_member_that_cannot_fetch_wakes_the_next_one(does: str) -> None:
     assert len(other.seen) == 1
 
 
+def test_a_member_that_dies_after_its_ack_leaves_the_freed_record_to_another() -> None:
+    world, (dying, other) = group(KEY, 2, credits=1)
+    world.publish("t", 0, b"k", b"k")
+    world.run()
+    assert dying.session is not None
+    world.leader.credit(dying.session, 1)
+    world.run()
+    dying.ack(("t", 0, 0))
+    dying.disconnect()
+    world.advance(1)
+    assert len(other.seen) == 1
+
+
 @pytest.mark.parametrize("ordering", [KEY, NONE])
 @pytest.mark.parametrize("seed", range(40))
 def test_no_member_sleeps_while_records_are_available_to_it(ordering: int, seed: int) -> None:

@@ -81,6 +81,8 @@ class Sending:
         self.limits.remove(session)
         self.turns.stop_waiting(session)
         self.turns.pass_on(session)
+        # The member may have been the only one to wait for a rate, or for the records that its ack has freed.
+        self.call()
         for fetched in self.owed.pop(session, ()):
             self._owe(fetched, -1)
 
