@@ -14,7 +14,8 @@ _OWN = ("prefix", "attempts", "retention", "client")
 _PREFIXES = ("global_keyprefix", "queue_name_prefix")
 _SHARED = (
     "all applications on this cluster share their queues, and take each other's tasks. "
-    "Give each its own option 'prefix'"
+    "Give each its own option 'prefix'. Queued tasks stay under the default 'celery.', so set that "
+    "prefix in the application that must run them"
 )
 
 
