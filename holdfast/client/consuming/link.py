@@ -191,7 +191,9 @@ class Link(ABC):
                 async with asyncio.timeout(timeout):
                     await self._until(lambda: not self.core.records.unconfirmed)
         except TimeoutError:
-            raise DeadlineExceededError("acks and nacks did not become durable in time") from None
+            raise DeadlineExceededError(
+                "no broker confirmed the last acks and nacks in time, so their records may come again"
+            ) from None
         self.carry_out()
 
     async def drain(self) -> None:

@@ -391,7 +391,7 @@ class Membership:
         """Release the buffered records, wait until acks and nacks are durable, and leave the group.
 
         Raises:
-            DeadlineExceededError: acks or nacks did not become durable in time; those records are
+            DeadlineExceededError: no broker confirmed the last acks or nacks in time; those records may be
                 redelivered.
         """
         if self.link.closed:
