@@ -53,7 +53,7 @@ class Coordinator:
 
     @contextmanager
     def admitting(self) -> Iterator[None]:
-        """Count a stream as waiting for the leader until the block ends."""
+        """Count a returning member as waiting for the leader until the block ends."""
         self._arrivals[stream := object()] = asyncio.get_running_loop().time()
         try:
             yield
@@ -61,7 +61,7 @@ class Coordinator:
             del self._arrivals[stream]
 
     def oldest_arrival(self) -> float:
-        """Return the event loop's time since which a stream waits for its admission, or infinity."""
+        """Return the event loop's time since which a member waits for its readmission, or infinity."""
         return next(iter(self._arrivals.values()), math.inf)
 
     def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:

@@ -259,10 +259,10 @@ class GroupHost:
     def _tick(self) -> None:
         if self.ended is not None:
             return
-        waiting_since, self._tick_at = min(self._tick_at, self._oldest_arrival()), math.inf
+        now, due_at, self._tick_at = self._loop.time(), self._tick_at, math.inf
         self._begins_tick = True
         try:
-            self.live.note_delay(self._loop.time() - waiting_since)
+            self.live.note_delay(now - due_at, now - self._oldest_arrival())
             self.look()
             at = self.live.tick()
         except Exception:

@@ -82,7 +82,7 @@ async def test_a_stream_that_awaits_its_admission_counts_as_the_leaders_delay() 
     loop = asyncio.get_running_loop()
     coordinator = Coordinator(Bridge(), None, None)  # type: ignore[arg-type]
     groups, delay = host(oldest_arrival=lambda: coordinator.oldest_arrival() - 60), loop.create_future()
-    groups.live.note_delay = delay.set_result  # type: ignore[method-assign]
+    groups.live.note_delay = lambda _, waited: delay.set_result(waited)  # type: ignore[method-assign]
     with coordinator.admitting():
         assert await asyncio.wait_for(delay, 5) >= 60
     groups.end(UnavailableError("over"))

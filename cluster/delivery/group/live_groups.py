@@ -416,9 +416,9 @@ class LiveGroups:
             for name in readers.get(key, ()):
                 self.groups[name].sending.touch(key)
 
-    def note_delay(self, seconds: float) -> None:
-        """Note that the leader has kept some work waiting, so that it holds that time against no member."""
-        self._context.patience.note_delay(seconds, self._clock())
+    def note_delay(self, timer: float, admission: float = 0.0) -> None:
+        """Note the leader's own delays in seconds, so that it holds that time against no member."""
+        self._context.patience.note_delay(timer, admission, self._clock())
 
     def end_all(self, error: HoldfastError) -> None:
         """End every stream with this error, when leadership is lost or the broker stops."""

@@ -131,9 +131,14 @@ class Members:
         return not orderly
 
     def count_overdue(self, now: float) -> int:
-        """Count the members that ``tick`` will expel. Receivers and plain members are not expected back."""
+        """Count the members that ``tick`` will expel.
+
+        Receivers and plain members are not expected back, and a static member only within its grace period.
+        """
         return sum(
-            not seat.waited and now >= self._waits(seat)
+            (not seat.over and now >= self._ends(seat))
+            if seat.fixed
+            else (not seat.waited and now >= self._waits(seat))
             for seat in self._away.values()
             if seat.grace_ms and not seat.member.startswith(RECEIVER_PREFIX)
         )

@@ -3,7 +3,8 @@
 A member is not absent or silent while the leader has not yet got round to it. The leader cannot see into its
 queues, so it goes by two signs:
 
-* It was late itself, with a timer or with the admission of a stream. Any message may then wait for it.
+* It was late itself. After a late timer, any message may wait for it. After a slow admission of a returning
+  member, only other returns may.
 * A member has returned late. That member has stood in a line, and others may stand behind it.
 
 Suppose that a member has 1.5 s to return, and that D has died together with the former leader::
@@ -35,6 +36,31 @@ _USUAL_DELAY = 0.05
 _ROUNDS = 10
 
 
+class _Delay:
+    """Remembers a delay of the leader for ``span`` seconds, and sets the clock back by it."""
+
+    def __init__(self, span: float) -> None:
+        self._span = span
+        self._at = self._until = -math.inf
+        self._seconds = self._extension = 0.0
+
+    def note(self, seconds: float, now: float) -> None:
+        """Note that some work has waited for so many seconds."""
+        if seconds > _USUAL_DELAY:
+            # Working off the queue of a long delay takes about as long again, so that delay fades slowly.
+            self._seconds = max(seconds, self._seconds - (now - self._at))
+            self._extension = min(_ROUNDS * self._seconds, LONGEST)
+            self._at, self._until = now, now + self._span
+
+    def set_back(self, now: float) -> float:
+        """Return the time up to which deadlines have passed."""
+        return now if now >= self._until else now - self._extension
+
+    def postpone(self, deadline: float) -> float:
+        """Return the time at which ``set_back`` reaches a deadline, unless another delay comes."""
+        return max(deadline, min(self._until, deadline + self._extension))
+
+
 class Patience:
     """Tells which deadlines have passed, for all groups of a leader.
 
@@ -46,40 +72,36 @@ class Patience:
         self._late_return = rejoin * 2 / 3
         #: A sign that the leader is behind holds for this many seconds.
         self._span = rejoin / 3
-        self._line_until = self._delayed_until = self._delayed_at = -math.inf
-        self._delay = self._extension = 0.0
-        self._line = 0
+        self._messages, self._returns = _Delay(self._span), _Delay(self._span)
+        self._line, self._line_until = 0, -math.inf
 
     def note_return(self, seat: Seat, now: float) -> None:
         """Note that a member has returned before it was expelled."""
         if now - seat.away_since < self._late_return:
             return
-        if self.heard_until(now) >= self._line_until:
+        if self._returns.set_back(now) >= self._line_until:
             self._line += 1
         if seat.line != self._line:
             seat.line, self._line_until = self._line, now + self._span
 
-    def note_delay(self, seconds: float, now: float) -> None:
-        """Note that the leader has kept some work waiting for so many seconds."""
-        if seconds > _USUAL_DELAY:
-            # Working off the queue of a long delay takes about as long again, so that delay fades slowly.
-            self._delay = max(seconds, self._delay - (now - self._delayed_at))
-            self._extension = min(_ROUNDS * self._delay, LONGEST)
-            self._delayed_at, self._delayed_until = now, now + self._span
+    def note_delay(self, timer: float, admission: float, now: float) -> None:
+        """Note for how many seconds the leader has kept a timer waiting, and a returning member."""
+        self._messages.note(timer, now)
+        self._returns.note(max(timer, admission), now)
 
     def heard_until(self, now: float) -> float:
         """Return the time up to which the deadlines for messages have passed."""
-        return now if now >= self._delayed_until else now - self._extension
+        return self._messages.set_back(now)
 
     def admitted_until(self, now: float) -> float:
         """Return the time up to which the deadlines for returns have passed."""
-        heard = self.heard_until(now)
-        return heard if heard >= self._line_until else now - LONGEST
+        admitted = self._returns.set_back(now)
+        return admitted if admitted >= self._line_until else now - LONGEST
 
     def for_message(self, deadline: float) -> float:
         """Return the time at which ``heard_until`` reaches a deadline, unless another sign comes."""
-        return max(deadline, min(self._delayed_until, deadline + self._extension))
+        return self._messages.postpone(deadline)
 
     def for_return(self, deadline: float) -> float:
         """Return the time at which ``admitted_until`` reaches a deadline, unless another sign comes."""
-        return min(self.for_message(max(deadline, self._line_until)), deadline + LONGEST)
+        return min(self._returns.postpone(max(deadline, self._line_until)), deadline + LONGEST)

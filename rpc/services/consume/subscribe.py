@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, nullcontext
 from functools import partial
 
 import grpc
@@ -143,7 +143,7 @@ class SubscribeService(Service):
         )
         hello = replace(hello, caller=CALLER.get())
         access = MemberAccess(self._policy, self._store, start.group, start.topics, hello.definition)
-        with self._node.groups.admitting():
+        with self._node.groups.admitting() if start.welcomed else nullcontext():
             async with self._bridge.needing_rows(settings.call_timeout):
                 await self._prepare(start, hello, access)
         host = self._node.groups.host()

@@ -151,6 +151,29 @@ def test_a_leader_that_is_always_late_waits_in_proportion(delay, seconds):
     assert seconds_until(world, lambda: expelled(world), lambda: world.leader.note_delay(delay)) == seconds
 
 
+def test_a_slow_admission_postpones_returns_but_no_lease():
+    world, (silent, dead) = busy_members(2, ack_timeout_ms=5_000)
+    dead.disconnect()
+
+    def admit_slowly():
+        world.leader.note_delay(0, admission=3)
+
+    assert seconds_until(world, lambda: not silent.session.holder.in_flight, admit_slowly) == 3.95
+    assert expelled(world) == 0
+    assert seconds_until(world, lambda: expelled(world)) == 0.45
+
+
+def test_a_static_member_is_expelled_only_after_its_grace_period():
+    world = World({"t": 1})
+    member = Client(world, "a", definition=definition(), static_grace_ms=10_000)
+    other = Client(world, "b", definition=definition())
+    world.advance(1)
+    member.disconnect(orderly=True)
+    world.lead()
+    come_back(other)
+    assert seconds_until(world, lambda: expelled(world)) == 10
+
+
 def test_a_member_that_leaves_is_not_expelled():
     world, (leaving, _) = busy_members(2)
     leaving.disconnect(orderly=True)
