@@ -1,9 +1,8 @@
 """`make sim`: runs seeds, and says what broke.
 
-The last line is `sim: seeds=… violations=… virtual_s=… real_s=…`; the exit
-status is 1 when anything was found. A failing seed is run again with ever
-fewer faults, and what is left is printed with a timeline, and as a line that
-``--plan`` reads.
+The last line is `sim: seeds=… violations=… virtual_s=… real_s=… first_seed=…`, without the seed for saved
+plans. The exit status is 1 when anything was found. A failing seed is run again with ever fewer faults, and
+what is left is printed with a timeline, and as a line that ``--plan`` reads.
 """
 
 from __future__ import annotations
@@ -88,7 +87,8 @@ def main(arguments: list[str] | None = None) -> int:
                 flush=True,
             )
     real = time.monotonic() - began
-    print(f"sim: seeds={done} violations={broken} virtual_s={virtual:.0f} real_s={real:.1f}", flush=True)
+    summary = f"sim: seeds={done} violations={broken} virtual_s={virtual:.0f} real_s={real:.1f}"
+    print(summary if options.plan else f"{summary} first_seed={first}", flush=True)
     return 1 if broken else 0
 
 

@@ -19,7 +19,7 @@ from holdfast.chaos.sim.sabotage import SABOTAGES
 from holdfast.chaos.sim.seeds import run_plan
 
 ROOT = Path(__file__).resolve().parents[4]
-LAST = re.compile(r"sim: seeds=(\d+) violations=(\d+) virtual_s=\d+ real_s=\d+\.\d")
+LAST = re.compile(r"sim: seeds=(\d+) violations=(\d+) virtual_s=\d+ real_s=\d+\.\d( first_seed=\d+)?")
 #: Without it any outage brings duplicates, so that it is found within a few seeds.
 BUG = "dedup_off"
 
@@ -44,6 +44,7 @@ def test_a_single_seed_gives_its_trace_and_its_timeline(capsys: pytest.CaptureFi
     assert re.search(r"^ *\d+\.\d+ s  role +n\d leader in term 1$", printed, re.MULTILINE)
     assert re.search(r"^ *\d+\.\d+ s  calm ", printed, re.MULTILINE)
     assert last_line(printed) == (1, 0)
+    assert printed.endswith(" first_seed=3\n")
 
 
 @pytest.mark.release
