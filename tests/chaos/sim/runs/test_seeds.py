@@ -43,6 +43,7 @@ def test_fresh_seeds(number: int) -> None:
     check_seed(SEED + number)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("plans", ONCE_FAILED)
 def test_plans_that_once_failed_pass(plans: list[Plan]) -> None:
     for plan in plans:
