@@ -10,7 +10,16 @@ from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.promotion import read_successor, shared_index
 from holdfast.cluster.recovery import apply_rest
 from holdfast.errors import FailedPreconditionError
-from holdfast.storage import archive, delayed, erasures, incarnation, journal, partitions, rewrites, topics
+from holdfast.storage import (
+    delayed,
+    erasures,
+    incarnation,
+    journal,
+    partitions,
+    rewrites,
+    topics,
+    views,
+)
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.port import ChunkSource, Writer
 from holdfast.storage.topics import TopicRow
@@ -47,7 +56,7 @@ class LostRecords:
                 "cluster, until its log names this command. If its log says `another history`, run "
                 "`holdfast recover` on it, start it, and save its records with `holdfast export`"
             )
-        self._w, self._reader = w, archive.with_chunks(w, chunks)
+        self._w, self._reader = w, views.with_chunks(w, chunks)
         self.last_index = journal.read_meta(w).last_index
         # Apply the uncommitted entries too. The leader may have acknowledged them to producers before this
         # broker learned that they were committed.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -17,7 +17,7 @@ from holdfast.errors import UnavailableError
 from holdfast.storage.batch_rows import ChunkRow
 from holdfast.storage.cold import ColdRead
 from holdfast.storage.damage import inconsistent
-from holdfast.storage.port import ChunkSource, ColdGuard, Reader, Table, Writer
+from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import log_pb2
 
 # A chunk's key ends with its next offset, so a scan from any offset begins with the chunk that holds it.
@@ -102,48 +102,6 @@ class NotLoadedError(UnavailableError):
         self.missing = missing
         #: The rows are on this broker's disk. A caller may skip archived rows, but must wait for these.
         self.is_local = isinstance(missing, ColdRead)
-
-
-class _WithChunks:
-    def __init__(self, r: Reader, source: ChunkSource | None, on_cold: ColdGuard | None) -> None:
-        self.chunks, self.on_cold = source, on_cold
-        self.is_cached, self.cached_rows, self.load = r.is_cached, r.cached_rows, r.load
-        self.get, self.get_slice, self.floor = r.get, r.get_slice, r.floor
-        self.scan, self.scan_keys, self.count, self.last_key = r.scan, r.scan_keys, r.count, r.last_key
-        self.get_slices, self.scan_packed = r.get_slices, r.scan_packed
-
-
-def with_chunks(r: Reader, source: ChunkSource | None) -> Reader:
-    """Return a view of the same snapshot that takes archived rows from ``source``."""
-    return r if r.chunks is source else cast(Reader, _WithChunks(r, source, r.on_cold))
-
-
-def outline(r: Reader) -> Reader:
-    """Return a view of the same snapshot that shows each chunk as one batch, and so never needs a fetch.
-
-    It waits for cold rows instead of raising ``NotLoadedError``. So on an event loop, use it only for a few
-    lookups, and otherwise use ``without_fetches``.
-    """
-    return r if r.chunks is None and r.on_cold is None else cast(Reader, _WithChunks(r, None, None))
-
-
-def waiting_for_disk(r: Reader) -> Reader:
-    """Return a view that waits for cold rows, for a caller that needs few and cannot repeat its step."""
-    return cast(Reader, _WithChunks(r, r.chunks, None))
-
-
-def only_cached(r: Reader) -> Reader:
-    """Return a view like ``outline`` that raises ``NotLoadedError`` at a cold row, in any thread."""
-
-    def refuse(cold: ColdRead) -> None:
-        raise NotLoadedError(cold)
-
-    return cast(Reader, _WithChunks(r, None, refuse))
-
-
-def without_fetches(r: Reader) -> Reader:
-    """Return a view like ``outline`` for a caller that repeats its step after cold rows have been loaded."""
-    return with_chunks(r, None)
 
 
 def folder_of(history: bytes) -> str:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import xxhash
 
 from holdfast.errors import StorageError
-from holdfast.storage import archive, partitions
+from holdfast.storage import partitions, views
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 
@@ -45,7 +45,8 @@ def digest_before(r: Reader, topic_id: int, partition: int, state: PartitionStat
         return EMPTY_DIGEST
     if state.start_offset == state.next_offset:
         return state.digest
-    return partitions.require_row(archive.outline(r), topic_id, partition, state.start_offset).digest_before
+    row = partitions.require_row(views.waiting_outline(r), topic_id, partition, state.start_offset)
+    return row.digest_before
 
 
 def recompute_digest(r: Reader, topic_id: int, partition: int) -> Recomputed:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import islice
 
-from holdfast.storage import archive, journal, partitions
+from holdfast.storage import journal, partitions, views
 from holdfast.storage.cold import ColdRead, Need
 from holdfast.storage.index_columns import IndexColumns
 from holdfast.storage.port import WHOLE, Place, Reader, Table
@@ -20,7 +20,7 @@ _NO_END = (1 << 64) - 1
 
 def load_ahead(r: Reader, cold: ColdRead) -> None:
     """Load what a reader lacks, and a bounded amount of what follows it in the partition."""
-    r, at = archive.outline(r), (cold.topic_id, cold.partition, cold.base_offset)
+    r, at = views.waiting_outline(r), (cold.topic_id, cold.partition, cold.base_offset)
     if cold.need is Need.ENTRY:
         r.load(Table.JOURNAL, [(journal.row_key(cold.log_index), 0, WHOLE)])
     elif cold.need is Need.INDEX_ROW:

@@ -26,7 +26,7 @@ import xxhash
 from google.protobuf.message import DecodeError
 
 from holdfast.errors import StorageError
-from holdfast.storage import archive, bits, compactions, journal, references
+from holdfast.storage import archive, bits, compactions, journal, references, views
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow, _Bytes
 from holdfast.storage.cold import ColdRead, Need
@@ -275,7 +275,7 @@ def lacks_batch(r: Reader, key: bytes) -> bool:
     state = read_state(r, topic_id, partition)
     if state is None or not state.start_offset <= base < state.next_offset:
         return False
-    return index_at(archive.outline(r), topic_id, partition, base) is None
+    return index_at(views.waiting_outline(r), topic_id, partition, base) is None
 
 
 def index_scan(
@@ -392,7 +392,7 @@ def offset_at_time(
     state = read_state(r, topic_id, partition)
     if state is None:
         return 0
-    by_append, whole, r = basis == "append", r, archive.without_fetches(r)
+    by_append, whole, r = basis == "append", r, views.raising_outline(r)
     # Binary search works because neither the append time nor the running maximum of the record times
     # decreases with the offset. Every batch below ``low`` is too early, and the batch at ``high``, if any, is
     # not.
@@ -434,7 +434,7 @@ def offset_after(r: Reader, topic_id: int, partition: int, state: PartitionState
     """
     low, high = state.start_offset, state.next_offset
     # Most cuts are recent, so the last batch is tried first.
-    probe, outline = high - 1, archive.without_fetches(r)
+    probe, outline = high - 1, views.raising_outline(r)
     while low < high:
         row = require_row(outline, topic_id, partition, probe)
         if row.chunk is not None and row.chunk.first_appended_at <= index < row.appended_at:

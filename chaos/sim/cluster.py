@@ -25,7 +25,7 @@ from holdfast.cluster.raft.host import AppliedLike, MachineLike
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.results import Completed, Progress, ResultSink, Role
 from holdfast.errors import HoldfastError, StorageError
-from holdfast.storage import archive, configuration, incarnation
+from holdfast.storage import configuration, incarnation, views
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Writer
 
@@ -408,7 +408,7 @@ class SimCluster:
     def read(self, node: SimNode) -> Iterator[Reader]:
         """Read a node's store for a check. Archived records come straight from the bucket."""
         with node.store.read() as reader:
-            yield archive.with_chunks(reader, partial(self.bucket.rows, reader))
+            yield views.with_chunks(reader, partial(self.bucket.rows, reader))
 
     def leader(self) -> SimNode | None:
         """The leader of the highest term among the nodes that are up."""

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from holdfast.cluster.state.archive_ops import MAX_BATCHES
-from holdfast.storage import archive, lineage, partitions, rewrites
+from holdfast.storage import archive, lineage, partitions, rewrites, views
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -84,7 +84,7 @@ def is_worth_an_object(found: Waiting, topic: TopicRow, now_us: int, sizes: Size
 def _due(r: Reader, topic: TopicRow, now_us: int) -> Iterator[_Due]:
     if not topic.archive_after_ms or stays_local(r, topic):
         return
-    r, old_us = archive.outline(r), now_us - 1_000 * topic.archive_after_ms
+    r, old_us = views.waiting_outline(r), now_us - 1_000 * topic.archive_after_ms
     for _, number, state in partitions.scan_states(r, topic.id):
         first = partitions.local_start(r, topic.id, number, state)
         row = next(rewrites.rows_between(r, topic.id, number, first, state.next_offset), None)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from holdfast.cluster.log_cursor import read_decoded
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.records import Compression, DecodedBatch, Headers, encode_batch
-from holdfast.storage import archive, bits, partitions, rewrites
+from holdfast.storage import bits, partitions, rewrites, views
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
@@ -118,7 +118,7 @@ class RewriteDraft:
 
     def _add_hole(self, reader: Reader, row: IndexRow) -> None:
         """Add a row that loses its last records, and the holes next to it, with which it merges."""
-        offsets, outline = (row.base_offset - 1, row.next_offset), archive.outline(reader)
+        offsets, outline = (row.base_offset - 1, row.next_offset), views.waiting_outline(reader)
         beside = [partitions.index_at(outline, row.topic_id, row.partition, offset) for offset in offsets]
         holes = [other for other in beside if other is not None and other.is_hole and other.chunk is None]
         for each in (row, *holes):

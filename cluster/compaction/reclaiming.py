@@ -11,7 +11,7 @@ from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.compaction.expiry import expires_soon
 from holdfast.cluster.compaction.wanted import WantedBatches
 from holdfast.cluster.log_cursor import ROW_WORK, STEP_WORK, work_of_bytes
-from holdfast.storage import archive, erasures, journal, partitions, references, topics, waste
+from holdfast.storage import erasures, journal, partitions, references, topics, views, waste
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Table
@@ -87,7 +87,7 @@ class Reclaiming:
             return None
         self._last_index = self._last_index or journal.read_meta(reader).base_index
         try:
-            if self._collect(archive.without_fetches(reader)):
+            if self._collect(views.raising_outline(reader)):
                 return None
         except DamagedRowError:
             # Return any draft first, so that its entries are freed even if the caller skips the damaged

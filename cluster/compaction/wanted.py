@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 from holdfast.cluster.commands import decode_entry
 from holdfast.cluster.log_cursor import ROW_WORK, work_of_bytes
 from holdfast.cluster.names import AUDIT_TOPIC
-from holdfast.storage import archive, journal, partitions, references, topics
+from holdfast.storage import journal, partitions, references, topics, views
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.port import Reader
 from holdfast.v1 import log_pb2
@@ -53,7 +53,7 @@ class WantedBatches:
         """
         if self._places is None:
             return self._read_entry(reader)
-        found = list(self._rows_at(archive.without_fetches(reader), *self._places[-1]))
+        found = list(self._rows_at(views.raising_outline(reader), *self._places[-1]))
         for row in found:
             if row.log_index == self.index and row.position not in self._positions:
                 self._positions.add(row.position)

@@ -10,7 +10,7 @@ from holdfast.cluster.erasure.copies import CopyPaths
 from holdfast.cluster.state.results import topic_message
 from holdfast.cluster.state.route_view import scan_routes
 from holdfast.cluster.state.withdrawal import check_withdrawable, last_offsets, not_before_cut
-from holdfast.storage import archive, journal, lineage, partitions, topics
+from holdfast.storage import journal, lineage, partitions, topics, views
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import erasures_pb2
@@ -62,7 +62,7 @@ def check_before_cut(r: Reader, given: erasures_pb2.Withdrawal) -> None:
     """
     for topic in given.topics:
         for partition, offset in last_offsets(topic.blocks).items():
-            row = partitions.index_at(archive.outline(r), topic.id, partition, offset)
+            row = partitions.index_at(views.waiting_outline(r), topic.id, partition, offset)
             if (
                 row is not None
                 and row.chunk is None

@@ -19,7 +19,17 @@ from holdfast.cluster.state.group_positions import indexed_start, position_in, r
 from holdfast.cluster.state.idempotency import purged_beside
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import HoldfastError
-from holdfast.storage import archive, cursors, delayed, groups, idempotency, journal, partitions, topics
+from holdfast.storage import (
+    archive,
+    cursors,
+    delayed,
+    groups,
+    idempotency,
+    journal,
+    partitions,
+    topics,
+    views,
+)
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.idempotency import DIGEST_BYTES
@@ -84,7 +94,7 @@ class Footprint:
 
     def is_cached(self, r: Reader) -> bool:
         """Tell from a sample whether the rows are in memory."""
-        rows = self._rows(archive.only_cached(r))
+        rows = self._rows(views.always_raising_outline(r))
         try:
             return all(
                 r.is_cached(table, key, 0, FOR_DELETION) for table, keys in rows for key in keys[::_ONE_IN]
@@ -95,7 +105,7 @@ class Footprint:
     def load(self, r: Reader) -> None:
         """Wait until the rows are in memory."""
         with suppress(*_UNPREDICTABLE):
-            for table, keys in self._rows(archive.outline(r)):
+            for table, keys in self._rows(views.waiting_outline(r)):
                 load_all(r, table, [(key, 0, FOR_DELETION) for key in sorted(keys)])
 
     def _add(self, op: log_pb2.Op) -> None:

@@ -13,7 +13,7 @@ from itertools import islice
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.feature_levels import NEWEST_BATCH
-from holdfast.storage import archive, cursors, idempotency, partitions, producers, topics
+from holdfast.storage import cursors, idempotency, partitions, producers, topics, views
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -44,7 +44,7 @@ def plan_trims(
         max_ops: the maximum number of operations.
     """
     step = (limits or StateLimits()).step_rows
-    r = archive.outline(r)
+    r = views.waiting_outline(r)
     rows = {row.id: row for row in topics.scan(r)}
     known = list(partitions.scan_states(r))
     begin = next((i for i, (topic, part, _) in enumerate(known) if (topic, part) > after), 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from holdfast.common.places import PlaceById
-from holdfast.storage import archive, groups, partitions, retries, topics
+from holdfast.storage import groups, partitions, retries, topics, views
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow, State
@@ -89,7 +89,7 @@ def is_removed(reader: Reader, place: PlaceById, state: PartitionState | None) -
     """
     if state is None or place[2] >= state.rewrites.removed_below:
         return False
-    return not partitions.has_record(archive.without_fetches(reader), *place)
+    return not partitions.has_record(views.raising_outline(reader), *place)
 
 
 def _floor_and_state(

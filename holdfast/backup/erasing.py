@@ -10,7 +10,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.erasure.search import Search
 from holdfast.cluster.state.erase import covered_topics, definition_of_erasure
 from holdfast.common.feature_levels import ERASE
-from holdfast.storage import archive, chunks, erasures
+from holdfast.storage import chunks, erasures, views
 from holdfast.storage.port import Store
 from holdfast.v1 import erasures_pb2, log_pb2
 
@@ -58,7 +58,7 @@ class _Erasing(OfflineLog):
         removed = 0
         while running := erasures.running(self._store.writer()):
             search = Search.of_stored(self._store.writer(), running[0])
-            while not search.advance(archive.with_chunks(self._store.writer(), self._archived.rows)):
+            while not search.advance(views.with_chunks(self._store.writer(), self._archived.rows)):
                 pass
             if search.chunks:
                 self._keep_chunks(search)

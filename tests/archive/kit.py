@@ -9,7 +9,7 @@ from holdfast.operations.archive import of_archive
 from holdfast.records import decode_batch
 from holdfast.rpc.features.archive.bucket import MemoryBucket
 from holdfast.rpc.features.archive.engine import Archive
-from holdfast.storage import archive, partitions
+from holdfast.storage import archive, partitions, views
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
 from tests.support.archive_kit import source
@@ -22,7 +22,7 @@ VALUES = [b"%d" % n for n in range(12)]
 def archived_values(store, objects):
     """Return the values of ``t``, which must all be archived, from the bytes of the objects."""
     with store.read() as reader:
-        r = archive.with_chunks(reader, source(store, objects))
+        r = views.with_chunks(reader, source(store, objects))
         batches = (row.data for row in partitions.index_scan(r, 1, 0, 0) if row.length)
         return [value for batch in batches for value in decode_batch(batch).values]
 

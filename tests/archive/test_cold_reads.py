@@ -20,7 +20,7 @@ from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.erasure.job import Erasing
 from holdfast.rpc.features.routes.job import Routing
 from holdfast.rpc.runtime.chunk_cache import MIN_CHUNKS, SWEEP_S, ChunkCache
-from holdfast.storage import archive, partitions
+from holdfast.storage import archive, partitions, views
 from holdfast.v1 import log_pb2
 from holdfast.v1.erasures_pb2 import WithdrawRequest
 from holdfast.v1.methods import Erasures
@@ -578,7 +578,7 @@ async def test_an_object_is_replaced_under_a_reader_redpanda_15422(system):
 
     def is_removed():
         with node.store.read() as reader:
-            return partitions.index_at(archive.with_chunks(reader, cache.rows), topic_id, 0, 1).is_removed(1)
+            return partitions.index_at(views.with_chunks(reader, cache.rows), topic_id, 0, 1).is_removed(1)
 
     system.bucket.latency = 20
     reading = asyncio.create_task(cache.read(is_removed))

@@ -9,7 +9,7 @@ from holdfast.cluster.state.archive_losses import forget_op
 from holdfast.cluster.state.archive_ops import store_op
 from holdfast.cluster.state.digest import read_digests
 from holdfast.cluster.state.retention import plan_trims
-from holdfast.storage import archive, chunks, journal, lineage, partitions, rewrites, snapshot, topics
+from holdfast.storage import archive, chunks, journal, lineage, partitions, rewrites, snapshot, topics, views
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.digests import recompute_digest
 from holdfast.storage.memory_store import MemoryStore
@@ -30,7 +30,7 @@ def filled():
 
 
 def loaded(replica, objects):
-    return archive.with_chunks(replica.w, source(replica.store, objects))
+    return views.with_chunks(replica.w, source(replica.store, objects))
 
 
 def never_fetch(chunk):
@@ -71,7 +71,7 @@ def test_searches_give_the_same_offsets_from_at_most_one_chunk():
 
     expected = list(searches(replica.w))
     archive_topic(replica, 1, objects, below=50)
-    for wanted, found in zip(expected, searches(archive.with_chunks(replica.w, counting)), strict=True):
+    for wanted, found in zip(expected, searches(views.with_chunks(replica.w, counting)), strict=True):
         assert found == wanted
         assert len(fetched) <= 1
         fetched.clear()
@@ -129,7 +129,7 @@ def test_retention_drops_only_whole_expired_chunks_without_a_fetch(by):
     replica.do(
         update("t", **({"retention_ms": 1} if by == "age" else {"retention_bytes": 4 * seventh.length}))
     )
-    r, now_us = archive.with_chunks(replica.w, never_fetch), seventh.append_time_us + 1000
+    r, now_us = views.with_chunks(replica.w, never_fetch), seventh.append_time_us + 1000
     (planned,) = plan_trims(r, now_us)
     replica.do(op(trim=planned.trim))
     assert read_digests(r)[0].start_offset == 8
@@ -156,7 +156,7 @@ def test_a_snapshot_and_a_vacuum_keep_only_local_batches_and_see_no_damage():
     batch = partitions.read_batch(replica.w, evicted)
     archive_topic(replica, 1, objects, below=16)
     importer = snapshot.Importer(copy)
-    for piece in snapshot.export(archive.with_chunks(replica.w, never_fetch)):
+    for piece in snapshot.export(views.with_chunks(replica.w, never_fetch)):
         importer.feed(piece)
     importer.install()
     vacuum(replica.store)

@@ -6,7 +6,7 @@ import pytest
 
 from holdfast.cluster import log_cursor
 from holdfast.cluster.log_cursor import LogCursor
-from holdfast.storage import archive, journal, partitions
+from holdfast.storage import journal, partitions, views
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
@@ -50,7 +50,7 @@ def test_any_budget_holes_and_archived_chunks_give_the_records_of_a_plain_pass(s
         if draw.random() < 0.4 and pack_topic(replica, 1, below):
             archive_topic(replica, 1, objects, below, chunk_batches=draw.randint(1, 5))
         try:
-            for row, batch in cursor.batches(archive.with_chunks(replica.w, from_cache)):
+            for row, batch in cursor.batches(views.with_chunks(replica.w, from_cache)):
                 for offset, pair in enumerate(zip(batch.keys, batch.values, strict=True), row.base_offset):
                     if first <= offset < end and not row.is_removed(offset):
                         found.append((offset, b"=".join(pair).decode()))

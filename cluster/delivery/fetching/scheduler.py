@@ -21,7 +21,7 @@ from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.limiter import UNLIMITED
 from holdfast.cluster.group_definition import Ordering
 from holdfast.common.offset_runs import Range
-from holdfast.storage import archive, partitions
+from holdfast.storage import partitions, views
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
 
@@ -199,7 +199,7 @@ def take_up(
     columns: Columns | None = None
     cold_below = 0
     if not is_gathering:
-        reader = archive.waiting_for_disk(reader)  # Without its key, a claim would be lost.
+        reader = views.waiting(reader)  # Without its key, a claim would be lost.
     for first, end in wanted:
         for offset in range(max(first, flow.cursor), end):
             if effort.claims <= 0:

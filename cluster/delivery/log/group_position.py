@@ -14,7 +14,7 @@ from holdfast.cluster.state.group_positions import position_in, topics_of
 from holdfast.cluster.state.group_view import definition_of, unknown_group
 from holdfast.common.group_position import GroupPosition, check_topics, list_topics, offsets_in
 from holdfast.errors import InvalidArgumentError
-from holdfast.storage import archive, groups, partitions, topics
+from holdfast.storage import groups, partitions, topics, views
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.text.sizes import counted
@@ -44,7 +44,7 @@ def position_of(reader: Reader, group: str) -> GroupPosition:
     if row is None:
         raise unknown_group(group)
     # Without the archive's chunks, a start time can only move back, which is safe.
-    reader = archive.without_fetches(reader)
+    reader = views.raising_outline(reader)
     return position_in(reader, group, topics_of(reader, group, definition_of(row)), start_of)
 
 

@@ -15,7 +15,7 @@ from holdfast.cluster.group_definition import Definition, to_message
 from holdfast.cluster.state.group_positions import indexed_start
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.errors import LimitExceededError, UnknownTopicError
-from holdfast.storage import acks, archive, flows, group_members, groups, partitions, retries, topics
+from holdfast.storage import acks, flows, group_members, groups, partitions, retries, topics, views
 from holdfast.storage.group_members import MemberRow
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
@@ -166,7 +166,7 @@ def missed_at_start(
     if state is None:
         return 0
     window = Window(definition.start_time, now_us=now_us)
-    window.first(archive.without_fetches(reader), PartitionRef(topic.name, topic.id, partition), state)
+    window.first(views.raising_outline(reader), PartitionRef(topic.name, topic.id, partition), state)
     return window.missed
 
 

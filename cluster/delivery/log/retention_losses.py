@@ -15,7 +15,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.names import HIDDEN_PREFIX, is_hidden
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_positions import floors_of, reading_rules
-from holdfast.storage import acks, archive, bits, flow_keys, groups, partitions, topics
+from holdfast.storage import acks, bits, flow_keys, groups, partitions, topics, views
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 
@@ -73,7 +73,7 @@ def _floors(
     reader: Reader, rows: list[TopicRow], trimmed: Mapping[int, list[int]]
 ) -> Iterator[tuple[str, TopicRow, int, int]]:
     """Yield group, topic, partition and floor for every reader of the trimmed partitions."""
-    reader, of_groups = archive.outline(reader), set()
+    reader, of_groups = views.waiting_outline(reader), set()
     for name in groups.list_groups(reader):
         row = None if is_hidden(name) else groups.read(reader, name)
         if row is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from holdfast.storage import archive, partitions
+from holdfast.storage import partitions, views
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -42,7 +42,7 @@ def read_use(reader: Reader, topic: TopicRow, partition: int, offset: int) -> Re
     Raises:
         DamagedRowError: a row that is needed is damaged.
     """
-    reader = archive.outline(reader)
+    reader = views.waiting_outline(reader)
     state = partitions.read_state(reader, topic.id, partition)
     if state is None or (offset := max(offset, state.start_offset)) >= state.next_offset:
         return None

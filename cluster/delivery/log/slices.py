@@ -28,7 +28,7 @@ from holdfast.common.redrives import MARK
 from holdfast.common.time_window import TimeWindow
 from holdfast.errors import CorruptBatchError
 from holdfast.records import encode_records
-from holdfast.storage import archive, bits, partitions
+from holdfast.storage import archive, bits, partitions, views
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.damage import DamagedRowError
@@ -111,7 +111,7 @@ def fetching_within(reader: Reader, window: TimeWindow | None) -> Reader:
         outline = partitions.outline_rows(chunk)
         return fetch(chunk) if may_lie_in(window, outline[0]) else outline
 
-    return archive.with_chunks(reader, rows)
+    return views.with_chunks(reader, rows)
 
 
 def read_slice(reader: Reader, row: IndexRow) -> Slice:

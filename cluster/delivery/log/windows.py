@@ -23,7 +23,7 @@ from holdfast.common.time_window import (
 )
 from holdfast.errors import HoldfastError, InvalidArgumentError, OffsetOutOfRangeError
 from holdfast.records import decode_batch
-from holdfast.storage import archive, partitions, rewrites, topics
+from holdfast.storage import archive, partitions, rewrites, topics, views
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
@@ -174,7 +174,7 @@ class Window:
             return state.next_offset
         stop = searched = self._offset(reader, ref, state, self._end)
         key, end_us, last = (ref.topic_id, ref.partition), self._end.time_us, None
-        for row in islice(partitions.index_scan(archive.without_fetches(reader), *key, stop), rows):
+        for row in islice(partitions.index_scan(views.raising_outline(reader), *key, stop), rows):
             searched = row.next_offset
             if row.min_timestamp_us < end_us:
                 last = row
@@ -210,7 +210,7 @@ class Window:
             if by_append:
                 return trimmed.append_us >= time_us
             kept = partitions.index_at(
-                archive.without_fetches(reader), ref.topic_id, ref.partition, state.start_offset
+                views.raising_outline(reader), ref.topic_id, ref.partition, state.start_offset
             )
             return _credible(trimmed.event_us, trimmed.append_us, kept) >= time_us
         # Below feature level 5 a trim stores no times, so they are estimated from what is left.
@@ -252,7 +252,7 @@ def _count_late(reader: Reader, ref: PartitionRef, offset: int, time_us: int) ->
         "append",
     )
     # The outline gives a lower bound without reading the archive, and that bound is enough for most seeks.
-    if partitions.offset_at_time(archive.without_fetches(reader), *search) >= offset:
+    if partitions.offset_at_time(views.raising_outline(reader), *search) >= offset:
         return 0
     return max(offset - partitions.offset_at_time(reader, *search), 0)
 

@@ -18,7 +18,7 @@ from holdfast.rpc.features.archive.purging import download_together
 from holdfast.rpc.runtime.chunk_cache import FETCH_TIMEOUT_S
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.steps import Pace
-from holdfast.storage import archive, chunks
+from holdfast.storage import archive, chunks, views
 from holdfast.storage.chunks import DamagedChunkError, Packed
 
 
@@ -77,7 +77,5 @@ class ObjectSearch:
             with node.store.read() as reader:
                 if not archive.is_current(reader, packed.chunk):
                     raise FailedPreconditionError(f"{packed.chunk} were trimmed or replaced meanwhile")
-                done = search.advance_through(
-                    archive.with_chunks(archive.waiting_for_disk(reader), lambda _: rows), rest
-                )
+                done = search.advance_through(views.with_chunks(views.waiting(reader), lambda _: rows), rest)
             await asyncio.sleep(self._pace.rest_after(node.clock.monotonic() - began))

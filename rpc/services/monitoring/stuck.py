@@ -11,7 +11,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.lag_rows import read_with_lags
 from holdfast.rpc.services.groups.retries import fill_retry, hide_errors
-from holdfast.storage import archive, topics
+from holdfast.storage import topics, views
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
 from holdfast.v1 import monitoring_pb2 as pb
@@ -69,7 +69,7 @@ class StuckRecordService(Service):
             return message
         topic = topics.read(reader, topic_id)
         # Monitoring downloads nothing, so an archived record's key is shown only while its chunk is cached.
-        cached = archive.with_chunks(reader, self._node.chunks.peek)
+        cached = views.with_chunks(reader, self._node.chunks.peek)
         try:
             stored = None if topic is None else read_record(cached, RecordLocation(topic, partition, offset))
         except NotLoadedError as miss:

@@ -17,7 +17,7 @@ from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
 from holdfast.cluster.delivery.partition.unstored_acks import WHOLE
 from holdfast.common.offset_runs import Range, count, ranges_from
-from holdfast.storage import archive, partitions
+from holdfast.storage import partitions, views
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import PartitionState
@@ -113,7 +113,7 @@ def _queue_of(cache: BatchCache, reader: Reader, flow: Flow, offset: int) -> int
     if not isinstance(flow, KeyedFlow):
         return WHOLE
     try:
-        columns = cache.at(archive.waiting_for_disk(reader), *flow.key, offset)
+        columns = cache.at(views.waiting(reader), *flow.key, offset)
     except (NotLoadedError, DamagedRowError):
         return WHOLE  # Assume that all records whose keys cannot be read now have the same key.
     return columns.queue_ids[offset - columns.base]

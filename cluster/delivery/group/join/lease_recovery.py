@@ -22,7 +22,7 @@ from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.common.offset_runs import Range, count
-from holdfast.storage import archive, rewrites
+from holdfast.storage import rewrites, views
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import load_batch, read_state
@@ -124,7 +124,7 @@ def claimed_keys(partitions: GroupPartitions, holding: Iterable[Held]) -> Callab
 
     def load(reader: Reader) -> None:
         with suppress(DamagedRowError):  # ``resume`` reports it.
-            for row in islice(rows(archive.without_fetches(reader)), _MAX_LOADED):
+            for row in islice(rows(views.raising_outline(reader)), _MAX_LOADED):
                 if row.length and row.chunk is None:
                     load_batch(reader, row)
 

@@ -32,7 +32,7 @@ from holdfast.cluster.state.group_view import stored
 from holdfast.common import redrives
 from holdfast.common.offset_runs import Range, ranges_from
 from holdfast.conditions.budget import Budget
-from holdfast.storage import archive, groups, partitions, rewrites
+from holdfast.storage import archive, groups, partitions, rewrites, views
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.damage import DamagedRowError
@@ -265,10 +265,11 @@ class Skipping:
             rows = rewrites.rows_between(reader, *flow.key, first, end)
             return [found for row in rows for found in rewrites.removed_ranges(row, first, end)]
 
+        outline = views.waiting_outline(reader)
         archived = [
             (row.chunk, max(first, row.base_offset), min(end, row.next_offset))
             for first, end in unsettled
-            for row in rewrites.rows_between(archive.outline(reader), *flow.key, first, min(end, local_start))
+            for row in rewrites.rows_between(outline, *flow.key, first, min(end, local_start))
             if row.chunk is not None and row.chunk.removed
         ]
         # A result is kept only as long as its chunk, or the partition's last rewrite, stays the same.
