@@ -98,7 +98,7 @@ def of_last_tokens(tokens: Iterable[TokenInfo], first: Expiry | None, now: datet
     """Yield a finding for each identity whose last token expires soon, the earliest first.
 
     Args:
-        first: the expiry that ``of_cluster`` reports. It must not hide the token behind an alert.
+        first: the expiry that ``of_cluster`` reports. This function skips it, so that it is reported once.
     """
     never = datetime.max.replace(tzinfo=now.tzinfo)
     last = {it.identity: it for it in sorted(tokens, key=lambda it: it.expires_at or never)}
