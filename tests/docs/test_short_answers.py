@@ -143,3 +143,46 @@ async def test_only_the_last_record_of_a_debounced_burst_arrives(client, test):
     assert [record.value async for record in client.replay("reindex")] == []
     await test.advance("11s")
     assert [record.value async for record in client.replay("reindex")] == [b"2"]
+
+
+def test_a_polling_program_handles_what_waits_and_ends(advice):
+    advice.topics("orders")
+    advice.publish("orders", 25)
+    exported = []
+    # The test bus has no real time in which a call could wait.
+    code = blocks("build/common-tasks.md", "Handle what waits, and exit")[0].replace("wait=2", "wait=0")
+    exec(code, {"holdfast": holdfast, "bus": advice.bus, "export": exported.append})
+    assert sorted(exported) == sorted(each.value for each in advice.test.records("orders"))
+    assert [each.records for each in advice.bus.lag("export")] == [0, 0]
+
+
+async def test_dead_letters_stay_until_their_own_topic_has_a_retention(client, test):
+    await client.create_topic("orders", partitions=1, retention="1d")
+
+    @test.subscriber("orders", group="billing", dead_letter="orders.dead")
+    async def bill(number: int):
+        raise holdfast.RejectRecord("a wrong number")
+
+    for number in range(2):
+        await client.publish("orders", number, key=number)
+    await test.settle()
+    await client.discard_dead_letters("orders.dead", holdfast.DeadLetterFilter(key=0))
+    assert (len(test.dead_letters("orders.dead")), len(test.records("orders.dead"))) == (1, 2)
+    assert (await client.topic("orders.dead")).retention_ms == 0
+    await client.change_topic("orders.dead", retention="1m")
+    await test.advance("2m")
+    assert test.dead_letters("orders.dead") == test.records("orders.dead") == []
+
+
+async def test_a_dependency_of_fastapi_is_not_resolved(test):
+    from fastapi import Depends
+
+    dependency, got = Depends(list), []
+
+    @test.subscriber("orders", group="billing")
+    async def bill(order: dict, bank=dependency):
+        got.append(bank)
+
+    await test.publish("orders", {})
+    await test.settle()
+    assert got == [dependency]

@@ -170,3 +170,18 @@ async def test_manage_on_a_group_is_enough_to_pause_it_and_to_wait(tmp_path):
         for change in (worker.resume_group, worker.pause_group):
             with pytest.raises(PermissionDeniedError):
                 await change("g")
+
+
+async def test_a_reader_of_all_topics_neither_sees_nor_joins_a_group(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("orders")
+        await cluster.admin.publish("orders", b"1")
+        await cluster.admin.create_group("billing", holdfast.GroupDefinition(topics=["orders"]))
+        ada = await cluster.as_("ada", "consume topic:*")
+        assert [record.value async for record in ada.replay("orders")] == [b"1"]
+        assert await ada.groups() == []
+        with pytest.raises(PermissionDeniedError):
+            await ada.receive("billing")
+        await cluster.allow("ada", "consume *")
+        (received,) = await ada.receive("billing", wait=10)
+        assert await ada.settle([received.token]) == {}

@@ -31,7 +31,8 @@ async def test_the_authority_is_changed_without_a_failed_publish(
     with LocalCluster(tmp_path, secure=True) as cluster:
         directory = CertificateDirectory(tmp_path / "certificates")
         certificates = [*directory.entries(), directory.issue_client("old")]
-        old, new = directory.authority(), Authority.create("Successor")
+        # Both authorities have the same name, as after a second `holdfast security init`.
+        old, new = directory.authority(), Authority.create()
 
         def renewed(entry: Entry, ca: bytes) -> Issued:
             issue = new.issue_broker if entry.kind == "broker" else new.issue_client
@@ -65,5 +66,7 @@ async def test_the_authority_is_changed_without_a_failed_publish(
                     for client in (first, second):
                         await client.wait_for(50)
         await check_replicas(cluster, {"a": first.published, "b": second.published})
-        with pytest.raises(TlsError, match="was signed by the authority 'Successor'"):
+        with pytest.raises(
+            TlsError, match="was signed by the authority 'Holdfast' that the client does not trust"
+        ):
             await holdfast.connect(cluster.endpoints, **cluster.security.client_files("old")).start()
