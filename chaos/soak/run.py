@@ -17,9 +17,9 @@ from holdfast.chaos.soak.activity import PATIENCE_S, Activity, connect
 from holdfast.chaos.soak.load import Load
 from holdfast.chaos.soak.returns import away_and_back
 from holdfast.chaos.soak.watch import Watch
-from holdfast.cli.actions.digests import compare_replicas
 from holdfast.client.client import Client
 from holdfast.errors import HoldfastError
+from holdfast.operations.replicas import compare_replicas
 
 #: The killed broker is in turn the leader, a follower that loses its disk, and a follower that keeps it.
 _KILLS = ("leader", "wiped follower", "follower")

@@ -33,6 +33,7 @@ from holdfast.operations.outboxes import of_outboxes
 from holdfast.operations.pauses import LONG_PAUSE, of_long_pauses, pauses_of
 from holdfast.operations.readings import of_readings
 from holdfast.operations.refused_publishes import of_refused_publishes
+from holdfast.operations.replicas import compare_replicas, of_digests
 from holdfast.operations.saturation import is_leader_silent, of_saturation
 from holdfast.operations.sites import of_sites
 from holdfast.text.shell import command
@@ -40,7 +41,7 @@ from holdfast.text.shell import command
 _T = TypeVar("_T")
 
 _AT_ONCE = 8
-_DIAGNOSES_SECONDS = 2
+_DIAGNOSES_SECONDS = _DIGESTS_SECONDS = 2
 #: At least this many groups are examined, because the groups that are furthest behind may be healthy.
 _EXAMINED = 100
 #: A record counts as stuck only after this time, unless it has failed three times or is parked.
@@ -65,6 +66,8 @@ class Checkup:
     at_risk: frozenset[str] = frozenset()
     #: The groups whose pause is no finding yet, each with the time of that pause.
     recent_pauses: tuple[tuple[str, datetime], ...] = ()
+    #: This says why the brokers' digests were not compared, if the caller asked for the whole cluster.
+    uncompared: str = ""
 
 
 async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: float | None = None) -> Checkup:
@@ -72,7 +75,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
 
     Args:
         limit: how many groups, topics or routes to examine for each kind of finding, the worst first.
-        whole: it is a finding if the caller may see only a part of the cluster.
+        whole: compare the brokers' digests too, and report if the caller may see only a part of the cluster.
         timeout: for each call.
 
     Raises:
@@ -118,7 +121,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     space = space_of(health, activity)
     expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
     found = [*findings.of_cluster(health, activity, expiry, now, is_leader_silent=is_silent)]
-    found += findings.of_replication(health)
+    differences, uncompared = await checks.digests(health) if whole else ([], "")
+    found += [*differences, *findings.of_replication(health)]
     found += islice(findings.of_last_tokens(tokens, expiry, now), limit)
     found += of_space(health, activity, space)
     found += [
@@ -148,7 +152,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     found.sort(key=lambda finding: finding.level != "bad")
     at_risk = findings.groups_at_risk(failing) if isinstance(failing, Summary) else frozenset()
     recent = tuple((name, since) for name, since in pauses.items() if now - since <= LONG_PAUSE)
-    return Checkup(found, health, activity, behind, space, expiry, on_time, at_risk, recent)
+    return Checkup(found, health, activity, behind, space, expiry, on_time, at_risk, recent, uncompared)
 
 
 class Waits(NamedTuple):
@@ -247,6 +251,23 @@ class _Checks:
         if level < ARCHIVE.level:
             return []
         return list(of_archive(await self._bus.archive_status(timeout=self._timeout)))
+
+    async def digests(self, health: ClusterHealth) -> tuple[list[Finding], str]:
+        """Return the findings about the brokers' digests, or why the digests cannot be compared.
+
+        That reason is no finding. A broker that is down or behind has its own, and an identity for monitoring
+        must be able to see a healthy cluster without being an administrator.
+        """
+        if len(health.brokers) == 1:
+            return [], ""
+        if any(each.info is None or each.role == "joining" for each in health.brokers):
+            return [], "a broker is down or catching up"
+        try:
+            return list(of_digests(await compare_replicas(self._bus, "", _DIGESTS_SECONDS, rounds=2))), ""
+        except PermissionDeniedError:
+            return [], "only an administrator may do that"
+        except HoldfastError as error:
+            return [], error.message
 
     async def unseen(self) -> list[Finding]:
         """Return a finding if the brokers may be hiding topics or groups from the caller."""

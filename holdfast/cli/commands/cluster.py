@@ -9,6 +9,7 @@ import typer
 from holdfast.cli.commands.cluster_changes import register
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.times import parse_seconds
+from holdfast.cli.output.printing import attributes
 from holdfast.cli.output.results import Result, Table, wants_json
 from holdfast.errors import DeadlineExceededError
 from holdfast.text.sizes import counted
@@ -74,15 +75,21 @@ def digest(
 ) -> Result:
     """Compare the brokers' copies of each partition.
 
-    The exit code is 1 if the copies differ at the same log position.
+    If the copies differ at the same log position, the command names the cure, and its exit code is 1.
     """
-    from holdfast.cli.actions.digests import compare_replicas
+    from holdfast.operations.replicas import compare_replicas, digest_text
 
     view = session.call_unopened(lambda bus: compare_replicas(bus, topic, session.timeout))
     rows = [[row.topic, row.partition, row.end_offset, row.shown(), row.verdict] for row in view.rows]
+    partitions = [
+        attributes(row, "topic partition end_offset verdict")
+        | {"digests": {node: digest_text(replica) for node, replica in row.replicas.items()}}
+        for row in view.rows
+    ]
     return Result(
-        view.as_dict(),
+        {"verdict": view.verdict, "nodes": view.nodes, "partitions": partitions},
         Table(["TOPIC", "PARTITION", "END", "DIGEST", "REPLICAS"], rows),
         f"{counted(len(view.nodes), 'replica')} ({', '.join(view.nodes)}): {_VERDICTS[view.verdict]}",
-        exit_code=1 if view.verdict == "differ" else 0,
+        notes=[view.cure()] if view.differing else [],
+        exit_code=1 if view.differing else 0,
     )

@@ -25,7 +25,8 @@ def doctor(session: Session) -> Result:
     """Show what needs a person now, and what to do.
 
     The exit code is 0 if all is well, 3 if there are only warnings, and 1 if there is an error or no broker
-    answers. A check that cannot run, or that you lack the grant for, is a warning.
+    answers. A check that cannot run, or that you lack the grant for, is a warning. The comparison of the
+    brokers' digests is an exception: it needs an administrator, and is otherwise skipped with a note.
 
     Example: holdfast doctor
     Example: holdfast doctor --json
@@ -46,6 +47,9 @@ def doctor(session: Session) -> Result:
         f"to resume it: {shell.command('group resume', name)}"
         for name, since in pauses
     ]
+    if checkup.uncompared:
+        facts["digests_uncompared"] = checkup.uncompared
+        notes.append(f"note: the brokers' digests were not compared: {checkup.uncompared}")
     return Result(facts, text, notes, exit_code=_EXIT_STATUS[worst])
 
 

@@ -9,6 +9,7 @@ from itertools import count
 from random import Random
 
 import grpc
+from msgspec import structs
 
 from holdfast import GroupDefinition
 from holdfast.client.transport.endpoint import Endpoint
@@ -26,6 +27,8 @@ from holdfast.rpc.services.monitoring.activity import ActivityService
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.settings import make
 from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.identity import open_existing
+from holdfast.storage.partitions import scan_states, write_state
 from holdfast.storage.port import Table
 from holdfast.v1.methods import Cluster, Monitoring
 from tests.support.waiting import eventually
@@ -431,6 +434,28 @@ async def a_row_that_fails_its_check(scene):
     scene.brokers["n1"].engine.repair(DamagedRowError(Table.TOPICS, b"unused", "its checksum is wrong"))
     yield
     await scene.start("n1")
+
+
+@row("digests_differ", status=1)
+async def records_that_have_differed_since_an_earlier_release(scene):
+    bus = await scene.begin(3)
+    await bus.publish("orders", b"one")
+    await bus.replica_digests()
+    await scene.stop(node_id := await scene.follower())
+    with open_existing(scene.folder / node_id) as (store, _, _):
+        topic_id, partition, state = next(scan_states(store.writer()))
+        write_state(store.writer(), topic_id, partition, structs.replace(state, digest=bytes(range(16))))
+        store.commit()
+    await scene.start(node_id)
+    assert f"The other brokers agree, so refill {node_id}." in (yield).advice
+    await refill(scene, node_id)
+
+
+async def refill(scene, node_id):
+    """Follow the advice for a broker whose state differs."""
+    await scene.stop(node_id)
+    (scene.folder / node_id).rename(scene.folder / "aside")
+    await scene.start(node_id)
 
 
 @row("open_files", "OpenFiles")
