@@ -144,6 +144,12 @@ def op_head(framed: bytes) -> bytes:
     return framed[_OP.size : _OP.size + _OP.unpack_from(framed)[0]]
 
 
+def head_length(framed: bytes) -> int:
+    """Return the length of the serialised ``Op`` of a framed operation."""
+    length: int = _OP.unpack_from(framed)[0]
+    return length
+
+
 def entry_heads(entry: bytes) -> list[bytes]:
     """Return each serialised ``Op`` of an entry, without checking or parsing it."""
     heads, at = [], _HEAD.size

@@ -199,6 +199,10 @@ class LmdbStore:
     def dirty(self) -> bool:
         return self._side.dirty
 
+    @property
+    def is_scattered(self) -> bool:
+        return self._side.is_scattered
+
     def commit(self) -> None:
         if self._closed:
             raise ClosedError("the store is closed")

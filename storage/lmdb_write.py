@@ -18,6 +18,7 @@ from holdfast.storage.environment import DAMAGE, Environment
 from holdfast.storage.lmdb_view import UNSEALED, View, read_error
 from holdfast.storage.overlay import Overlay
 from holdfast.storage.port import MAX_KEY_BYTES, Table, Writer
+from holdfast.storage.scatter import DataFile, Scatter
 from holdfast.storage.seal import SEAL_BYTES, SEED, seal
 from holdfast.storage.write_ahead import (
     AHEAD_CHANGES,
@@ -93,6 +94,10 @@ class LmdbWriter(View, Writer):
 
     def _log_pages(self) -> int:
         return _pages_of(map(self._stat, (self._dbs[UNSEALED], self._environment.pieces)))
+
+    def table_record(self, name: bytes) -> bytes:
+        """Return LMDB's description of a table, as of the last commit."""
+        return bytes(self._get(name, b""))
 
     def replay(self, changes: Iterable[Change]) -> None:
         """Reapply changes that were read from the write-ahead log."""
@@ -245,6 +250,8 @@ class WriteSide:
         "_counted",
         "_epoch",
         "_failed",
+        "_file",
+        "_scatter",
         "_staged",
         "_writer",
         "commits",
@@ -262,11 +269,15 @@ class WriteSide:
         #: The number of commits since the environment was created, as stored in the row ``EPOCH``.
         self._epoch = 0
         self._ahead: WriteAhead | None = None
+        self._file: DataFile | None = None
+        #: This counts the pages of the open transaction. A staged environment has none, because its owner
+        #: decides when to commit.
+        self._scatter: Scatter | None = None
         #: The overlays of the last commit and of the commit in progress. One tuple lets readers get both
         #: atomically.
         self.overlays: tuple[Overlay, Overlay | None] = (Overlay(0), None)
         if not staged:
-            self._open_ahead()
+            self.in_use()
 
     def _open_ahead(self) -> None:
         """Open the write-ahead log, and commit the changes that an earlier process left in it."""
@@ -313,6 +324,17 @@ class WriteSide:
         return self._writer is not None and bool(self._writer.changes.list)
 
     @property
+    def is_scattered(self) -> bool:
+        """Tell whether the open transaction has changed enough pages; see ``Store.is_scattered``."""
+        writer, scatter = self._writer, self._scatter
+        if writer is None or scatter is None or writer.failed is not None or not writer.changes.list:
+            return False
+        changes = writer.changes
+        scatter.note(changes.list[changes.counted :])
+        changes.counted = len(changes.list)
+        return scatter.is_at_limit()
+
+    @property
     def _uncommitted(self) -> bool:
         if self._writer is not None and self._writer.changed:
             return True
@@ -324,9 +346,12 @@ class WriteSide:
             if self._failed is not None:
                 raise StorageError(self._failed)
             writer = self._writer = LmdbWriter(self.environment)
+            self._scatter = None if self._file is None else Scatter(self._file, writer.table_record)
             if self._ahead is not None and self._ahead.holds:
                 # An aborted transaction had persisted some changes, which must be applied again.
-                writer.replay(self._ahead.recover(self._epoch))
+                writer.replay(persisted := self._ahead.recover(self._epoch))
+                if self._scatter is not None:
+                    self._scatter.note(persisted)
         return writer
 
     @property
@@ -345,7 +370,7 @@ class WriteSide:
         writer = self.opened
         if writer.failed is not None:
             raise StorageError(f"the transaction failed and must be aborted: {writer.failed}")
-        self._writer = None
+        self._writer = self._scatter = None
         # Publish the new overlay first, so that a reader who sees the commit finds its overlay.
         self.overlays = (self.overlays[0], Overlay(self._epoch + 1))
         try:
@@ -379,6 +404,10 @@ class WriteSide:
         ):
             self.commit()
             return
+        if self.is_scattered:
+            self.commit()
+            self.environment.waits.scattered_commits += 1
+            return
         try:
             done = ahead.append(writer.changes.list)
         except OSError as error:
@@ -409,9 +438,12 @@ class WriteSide:
             changes.shown_size = changes.size
 
     def close(self) -> None:
-        """Abort the open transaction and close the write-ahead log."""
+        """Abort the open transaction, and close the files."""
         self._drop()
         self.close_ahead()
+        if self._file is not None:
+            self._file.close()
+            self._file = None
 
     def close_ahead(self) -> None:
         """Close the write-ahead log."""
@@ -424,12 +456,13 @@ class WriteSide:
         self._failed = why
 
     def in_use(self) -> None:
-        """Turn a staged environment into the live one, and open its write-ahead log."""
+        """Make the environment the live one, and open its write-ahead log."""
         self._staged = False
         self._open_ahead()
+        self._file = DataFile(self.environment)
 
     def _drop(self) -> bool:
-        writer, self._writer = self._writer, None
+        writer, self._writer, self._scatter = self._writer, None, None
         if writer is not None:
             writer.txn.abort()
         return writer is not None

@@ -219,6 +219,10 @@ class MemoryStore:
     def dirty(self) -> bool:
         return bool(self._undo or self._shown)
 
+    @property
+    def is_scattered(self) -> bool:
+        return False  # This store has no pages.
+
     def commit(self) -> None:
         self._check_open()
         if self._broken is not None:

@@ -273,6 +273,15 @@ class Store(Protocol):
         """Tell whether the open write transaction holds changes that are not durable."""
         ...
 
+    @property
+    def is_scattered(self) -> bool:
+        """Tell whether the open transaction has changed as many pages as one commit should write.
+
+        The owner should then write no more than it must, and call ``persist``, which commits. The answer
+        differs between brokers, so no replicated result may depend on it.
+        """
+        ...
+
     def commit(self) -> None:
         """Make the open transaction durable (fsync), and show it; nothing to do when clean.
 
@@ -285,7 +294,7 @@ class Store(Protocol):
     def persist(self) -> None:
         """Make what the open transaction holds durable, and show it to readers that begin from now on.
 
-        Cheaper than ``commit`` when little has changed.
+        Cheaper than ``commit`` when little has changed, unless ``is_scattered`` holds.
 
         Raises:
             holdfast.errors.StorageError: as ``commit``.

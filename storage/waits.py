@@ -17,13 +17,14 @@ class Waits:
         large_write_s: the processor time for storing large log entries, most of which LMDB spends in its
             free list if the file is fragmented.
         large_writes: the number of those entries.
+        scattered_commits: the commits that came early, because small changes had touched many pages.
     """
 
     def __init__(self) -> None:
         self.clock: Callable[[], float] = float
         self.processor_clock: Callable[[], float] = float
         self.read_s = self.large_write_s = 0.0
-        self.reads = self.large_writes = 0
+        self.reads = self.large_writes = self.scattered_commits = 0
         self._lock = threading.Lock()
 
     def add_read(self, began: float) -> None:

@@ -119,9 +119,10 @@ class Changes:
         size: the bytes of their keys and values.
         shown: the number of changes that readers can see.
         shown_size: the bytes of the changes that readers can see.
+        counted: the number of changes that ``scatter.Scatter`` knows of.
     """
 
-    __slots__ = ("list", "shown", "shown_size", "size")
+    __slots__ = ("counted", "list", "shown", "shown_size", "size")
 
     def __init__(self) -> None:
         self.clear()
@@ -131,6 +132,7 @@ class Changes:
         self.size = 0
         self.shown = 0
         self.shown_size = 0
+        self.counted = 0
 
     def note(self, kind: Kind, table: Table, key: bytes, value: bytes) -> None:
         self.size += len(key) + len(value)

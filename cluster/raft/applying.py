@@ -98,6 +98,8 @@ class Applying(RaftParts):
             self.entry_apply_s = after - before
             before = after
             self.host.applied(index, term or 0, results)
+            if index < last and self.store.is_scattered:
+                break  # The engine commits at the end of this turn, and the next turn goes on.
         if newest is not None:
             self.host.caught_up(journal.keep_stamp(newest))
         self.apply_s += before - began

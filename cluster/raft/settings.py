@@ -44,6 +44,9 @@ class EngineSettings:
     #: Operations are merged into entries of about this size.
     entry_bytes: int = 1 * MIB
     entry_ops: int = 1024
+    #: The store cannot commit within an entry, so an entry must not change too many rows. This limits the
+    #: bytes of its operations without their records. Those bytes name the rows, such as 256 idempotency keys.
+    entry_head_bytes: int = 4 * KIB
     #: One turn of the engine's loop appends no further entry after this many bytes.
     turn_append_bytes: int = 4 * MIB
     #: A leader stops appending while this much is not committed.

@@ -513,6 +513,7 @@ class Broker:
             reads=waits.reads,
             large_write_s=waits.large_write_s,
             large_writes=waits.large_writes,
+            scattered_commits=waits.scattered_commits,
             waiting_routes=node.waiting_routes,
             repairs=node.count_repairs(),
             waiting_erasures=len(node.waiting_erasures),

@@ -159,6 +159,7 @@ class BrokerGauges:
     reads: int = 0
     large_write_s: float = 0.0
     large_writes: int = 0
+    scattered_commits: int = 0
     routes: tuple[routes_pb2.Route, ...] = ()
     waiting_routes: Collection[str] = ()
     named_replays: tuple[replays_pb2.NamedReplay, ...] = ()
@@ -395,6 +396,14 @@ GAUGES = (
         "Log entries above 64 KiB that this broker has stored",
         (),
         lambda g: (((), g.large_writes),),
+        counts=True,
+    ),
+    Gauge(
+        "holdfast.storage.scattered_commits",
+        "{commit}",
+        "Commits that this broker made early, because small changes had touched 256 pages of its data file",
+        (),
+        lambda g: (((), g.scattered_commits),),
         counts=True,
     ),
     _one(

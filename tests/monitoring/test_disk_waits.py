@@ -70,12 +70,14 @@ async def test_a_broker_shows_its_waits_in_metrics_and_to_the_doctor(tmp_path, m
         await scene.begin()
         broker = scene.brokers["n1"]
         vars(broker._store.waits).update(read_s=240.5, large_write_s=1.5, large_writes=7)
+        broker._store.waits.scattered_commits = 3
         scene.scrape()
         page = broker._telemetry.text()
         for line in (
             "read_wait_seconds_total 240.",
             "large_write_cpu_seconds_total 1.5",
             "large_writes_total 7",
+            "scattered_commits_total 3",
         ):
             assert f"holdfast_storage_{line}" in page
         await scene.doctor(lambda found: {"slow_reads", "slow_free_list"} <= found.keys())

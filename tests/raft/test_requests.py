@@ -53,12 +53,12 @@ def test_queued_proposals_are_appended_together_and_in_order() -> None:
     sim = SimCluster(3, seed=2)
     leader = sim.elect()
     before = leader.store.commits
-    calls = [sim.propose(b"%03d" % i) for i in range(500)]
+    calls = [sim.propose(b"%03d" % i) for i in range(300)]
     assert sim.run_until(lambda: all(call.done for call in calls))
     assert {call.done.index for call in calls if call.done} == {calls[0].done.index if calls[0].done else 0}
     assert leader.store.commits - before <= 3
     sim.settle()
-    assert leader.values() == [b"%03d" % i for i in range(500)]
+    assert leader.values() == [b"%03d" % i for i in range(300)]
 
 
 def test_a_proposal_waits_for_a_leader_and_then_goes_on() -> None:
