@@ -13,6 +13,8 @@ from holdfast.chaos import proc, released
 from holdfast.errors import InternalError
 from holdfast.rpc.node.caller import Port, at_port
 
+COMMAND_MODULE = "holdfast.cli"
+
 
 class BrokerProcess:
     """One broker: `holdfast serve` with its settings in the environment."""
@@ -25,6 +27,7 @@ class BrokerProcess:
         peer: str,
         env: Mapping[str, str],
         changed: Callable[[], None],
+        module: str = COMMAND_MODULE,
     ) -> None:
         self.node_id = node_id
         self.data_dir = data_dir
@@ -37,6 +40,8 @@ class BrokerProcess:
         self.prefix: list[str] = []
         #: The tree of a released commit, run from the next start on; None: the package of this process.
         self.release: Path | None = None
+        #: This module runs the ``holdfast`` command.
+        self._module = module
         self._process: subprocess.Popen[bytes] | None = None
         #: Called when a process has been started or has ended.
         self._changed = changed
@@ -74,7 +79,7 @@ class BrokerProcess:
             inherited |= released.environment(self.release)
         with self.log_path.open("ab") as log:
             self._process = subprocess.Popen(
-                [*self.prefix, sys.executable, "-m", "holdfast.cli", "serve"],
+                [*self.prefix, sys.executable, "-m", self._module, "serve"],
                 env=inherited | self.env,
                 stdin=subprocess.DEVNULL,
                 stdout=log,

@@ -15,7 +15,7 @@ from typing import Self
 
 import grpc
 
-from holdfast.chaos.broker_process import BrokerProcess
+from holdfast.chaos.broker_process import COMMAND_MODULE, BrokerProcess
 from holdfast.chaos.keeper import Keeper
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.security import Security
@@ -36,6 +36,7 @@ class LocalCluster:
     Args:
         secure: brokers refuse plain text and callers without a grant; see ``security``. None:
             inside ``all_secure``.
+        module: the module that runs the ``holdfast`` command of each broker.
     """
 
     def __init__(
@@ -46,9 +47,11 @@ class LocalCluster:
         settings: Mapping[str, str] | None = None,
         cluster_id: str = "local",
         secure: bool | None = None,
+        module: str = COMMAND_MODULE,
     ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self._directory = directory
+        self._module = module
         shared = Security.shared()
         self.security = shared or Security(directory / "certificates")
         self._secure = shared is not None if secure is None else secure
@@ -82,7 +85,7 @@ class LocalCluster:
         }
         if self._secure:
             env |= self.security.settings(node_id, only=True)
-        return BrokerProcess(node_id, self._directory / node_id, client, peer, env, self._keep)
+        return BrokerProcess(node_id, self._directory / node_id, client, peer, env, self._keep, self._module)
 
     def start_waiting(
         self, timeout: float = 30.0, *, site: str = "", settings: Mapping[str, str] | None = None

@@ -14,12 +14,14 @@ import asyncio
 import logging
 import sys
 import tempfile
+from collections.abc import Iterable
 from pathlib import Path
 
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
-from holdfast.chaos.soak import plot
+from holdfast.chaos.soak import heap, plot
 from holdfast.chaos.soak.applications import MEANT_TO_FAIL
 from holdfast.chaos.soak.run import Soak, progress, say
+from holdfast.chaos.soak.slope import Point
 from holdfast.chaos.soak.watch import SAWTOOTH_RUN_S, Watch
 
 REPORTS = Path(__file__).resolve().parents[2] / "drill-reports"
@@ -39,13 +41,18 @@ def verdict(soak: Soak) -> tuple[str, list[str], bool]:
             )
     if unjudged:
         notes.append(
-            f"NOT JUDGED: {', '.join(unjudged)}. They rise and fall with the backups, so a run must sample "
-            f"them for more than {SAWTOOTH_RUN_S / 60:g} minutes to show that they do not grow."
+            f"NOT JUDGED: {', '.join(unjudged)}. A run must sample them for more than "
+            f"{SAWTOOTH_RUN_S / 60:g} minutes to show that they do not grow."
         )
     notes += watch.describe_periods()
     by_log = [r.catch_up_s * 1e3 for r in watch.returns if r.by == "log"]
     by_snapshot = [r.catch_up_s * 1e3 for r in watch.returns if r.by == "snapshot"]
-    first, last = (_largest(watch, moment) for moment in (0, -1))
+    sizes = {"heap": watch.heap_mb, "rss": watch.rss_mb, "disk": watch.disk_mb}
+    ends = " ".join(
+        f"{name}_mb_{end}={_largest(map(series, watch.steady), moment):.0f}"
+        for name, series in sizes.items()
+        for end, moment in (("first", 0), ("last", -1))
+    )
     flat = all(trend.flat for trend in trends.values())
     notes.append(
         f"redelivered after reconnects: {ledger.redelivered}; unknown outcomes: {load.unknown}; "
@@ -65,8 +72,7 @@ def verdict(soak: Soak) -> tuple[str, list[str], bool]:
     notes += [f"PROBLEM {problem}" for problem in problems]
     line = (
         f"soak: minutes={soak.seconds / 60:g} published={load.published} lost={ledger.lost} "
-        f"duplicated={ledger.duplicated} rss_mb_first={first[0]:.0f} rss_mb_last={last[0]:.0f} "
-        f"disk_mb_first={first[1]:.0f} disk_mb_last={last[1]:.0f} "
+        f"duplicated={ledger.duplicated} {ends} "
         f"catch_up_log_ms={_worst(by_log)} catch_up_snapshot_ms={_worst(by_snapshot)} "
         f"leaders_killed={sum(r.led for r in watch.returns)} "
         f"problems={len(problems)} flat={'no' if not flat else 'partly' if unjudged else 'yes'}"
@@ -75,19 +81,15 @@ def verdict(soak: Soak) -> tuple[str, list[str], bool]:
     return line, notes, flat and complete and not problems and not ledger.lost and not ledger.duplicated
 
 
-def _largest(watch: Watch, moment: int) -> tuple[float, float]:
-    """Memory and disk (MB) of the largest broker never restarted: first or last sixth of what is judged."""
-    found = []
-    for series in (watch.rss_mb, watch.disk_mb):
-        values = []
-        for node in watch.steady:
-            points = series(node)
-            judged = points[len(points) // 3 :]
-            some = max(1, len(judged) // 6)
-            part = judged[:some] if moment == 0 else judged[-some:]
-            values.append(sum(v for _, v in part) / len(part))
-        found.append(max(values, default=0.0))
-    return found[0], found[1]
+def _largest(lines: Iterable[list[Point]], moment: int) -> float:
+    """Return the largest mean that a line has in the first or in the last sixth of its judged part."""
+    values = []
+    for points in lines:
+        judged = points[len(points) // 3 :]
+        some = max(1, len(judged) // 6)
+        part = judged[:some] if moment == 0 else judged[-some:]
+        values.append(sum(v for _, v in part) / len(part))
+    return max(values, default=0.0)
 
 
 def _processor(watch: Watch) -> float:
@@ -112,7 +114,14 @@ def main() -> int:
         "--data", type=Path, help="where brokers keep their data (default: a temporary folder)"
     )
     parser.add_argument("--reports", type=Path, default=REPORTS, help="where the plots go")
+    parser.add_argument(
+        "--plant-leak", action="store_true", help="let the standby leak memory, so that the run must fail"
+    )
     arguments = parser.parse_args()
+    try:
+        heap.measure()
+    except OSError as error:
+        parser.error(str(error))
     # The handlers fail on purpose, and the client would log each failure and each dead letter.
     errors = logging.StreamHandler()
     errors.addFilter(lambda record: MEANT_TO_FAIL not in record.getMessage())
@@ -120,9 +129,8 @@ def main() -> int:
     logging.getLogger("holdfast").setLevel(logging.ERROR)
     try:
         with unwinding(), tempfile.TemporaryDirectory(prefix="holdfast-soak-") as scratch:
-            soak = Soak(
-                (arguments.data or Path(scratch)).resolve(), arguments.minutes, arguments.mb_per_s * 1e6
-            )
+            data = (arguments.data or Path(scratch)).resolve()
+            soak = Soak(data, arguments.minutes, arguments.mb_per_s * 1e6, leak=arguments.plant_leak)
             asyncio.run(soak.run())
     except KeyboardInterrupt:
         say("interrupted")

@@ -144,17 +144,22 @@ class Compaction(Activity):
 
 
 class Visits(Activity):
-    """Lets a new client use two topics, a route and a group, all under new names, and deletes them."""
+    """Lets a new client use two topics, a route and a group, and deletes them."""
 
     name = "visits"
     pause_s = 3.0
+    #: Names come again after so many rounds. Always new names would take hours to fill the brokers' bounded
+    #: caches of definitions and metric labels, which would look like a leak.
+    NAMES = 100
 
     def __init__(self, bus: holdfast.Client, connect: Callable[[], holdfast.Client]) -> None:
         super().__init__(bus)
         self._connect = connect
 
     async def round(self) -> None:
-        name, copies, values = f"visit-{self.rounds}", f"visit-{self.rounds}.copies", self.values(10)
+        # A failed round may leave its topics behind, so later rounds take other names.
+        name = f"visit-{self._last_failed}-{self.rounds % self.NAMES}"
+        copies, values = f"{name}.copies", self.values(10)
         definition = holdfast.GroupDefinition(topics=[copies], start="earliest", ordering="key")
         received: set[bytes] = set()
         async with self._connect() as bus:

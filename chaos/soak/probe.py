@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import os
 from collections.abc import Mapping
 from contextlib import closing
@@ -17,7 +16,9 @@ import lmdb
 from holdfast.chaos import proc
 from holdfast.chaos.broker_process import BrokerProcess
 from holdfast.chaos.processes import LocalCluster
+from holdfast.chaos.soak import heap
 from holdfast.chaos.soak.commits import Commits
+from holdfast.chaos.soak.heap import Heap
 from holdfast.errors import InternalError
 from holdfast.storage.definitions import Kind
 from holdfast.storage.environment import TABLE_NAMES
@@ -35,6 +36,7 @@ class NodeSample:
     therefore leaves out the trail's rows, and ``used`` leaves out the table that has them.
     """
 
+    heap: Heap
     rss_anon: int
     disk: int
     used: int
@@ -56,6 +58,7 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
         return None
     try:
         status = cluster.status(node_id, timeout=_TIMEOUT_S)
+        in_use = heap.ask(int(broker.env[heap.PORT_VARIABLE]), _TIMEOUT_S)
         rss, cpu = broker.rss_anon_bytes(), proc.cpu_seconds(broker.pid)
         disk, free_pages, definitions_bytes, rows = read_tables(environment_of(broker))
         series = _series(broker)
@@ -63,6 +66,7 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
     except (grpc.RpcError, OSError, HTTPException, lmdb.Error, InternalError):
         return None  # going down, coming up, or swapping in a snapshot: the next sample will do
     return NodeSample(
+        in_use,
         rss,
         disk,
         status.data_bytes - definitions_bytes,
@@ -81,13 +85,6 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
 def environment_of(broker: BrokerProcess) -> Path:
     """The environment in use; another one after each snapshot. Raises OSError without data."""
     return broker.data_dir / (broker.data_dir / "CURRENT").read_text().strip()
-
-
-def own_rss_anon() -> int:
-    """This process's own memory: the load generator's, mostly the client library's."""
-    # A closed client leaves reference cycles, and Python seldom collects old ones by itself.
-    gc.collect()
-    return proc.anonymous_bytes(os.getpid())
 
 
 def held_by(pid: int) -> dict[str, int]:

@@ -12,8 +12,9 @@ from holdfast.chaos import proc
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.s3.servers import FileServer
-from holdfast.chaos.soak import applications, copies, probe
+from holdfast.chaos.soak import applications, copies, heap, probe
 from holdfast.chaos.soak.activity import PATIENCE_S, Activity, connect
+from holdfast.chaos.soak.broker import LEAK_VARIABLE
 from holdfast.chaos.soak.load import Load
 from holdfast.chaos.soak.returns import away_and_back
 from holdfast.chaos.soak.watch import Watch
@@ -41,13 +42,25 @@ SETTINGS = {
     "HOLDFAST_TELEMETRY_ENABLED": "true",
     "HOLDFAST_LOG_LEVEL": "warning",
 }
+BROKER_MODULE = "holdfast.chaos.soak.broker"
+
+
+def probe_ports() -> dict[str, str]:
+    """Reserve the ports at which one broker tells its metrics and its heap, and return their variables."""
+    page, heap_port = free_ports(2)
+    return {"HOLDFAST_TELEMETRY_PROMETHEUS": f"127.0.0.1:{page}", heap.PORT_VARIABLE: str(heap_port)}
 
 
 class Soak:
-    """One run. Times are seconds since its start."""
+    """One run. Times are seconds since its start.
 
-    def __init__(self, directory: Path, minutes: float, bytes_per_s: float) -> None:
-        self.cluster = LocalCluster(directory, settings=SETTINGS)
+    Args:
+        leak: plant a leak in the standby, which the run must then report.
+    """
+
+    def __init__(self, directory: Path, minutes: float, bytes_per_s: float, *, leak: bool = False) -> None:
+        self.cluster = LocalCluster(directory, settings=SETTINGS, module=BROKER_MODULE)
+        self._planted = {LEAK_VARIABLE: "true"} if leak else {}
         self._directory = directory
         self.seconds = minutes * 60
         self.watch = Watch()
@@ -63,15 +76,12 @@ class Soak:
         """Start the object store and the brokers, work until the time is over, and end them."""
         cluster, voters = self.cluster, self.cluster.endpoints
         with FileServer(self._directory / "archive") as store:
-            *pages, standby_page = (
-                {"HOLDFAST_TELEMETRY_PROMETHEUS": f"127.0.0.1:{p}"} for p in free_ports(4)
-            )
-            for broker, page in zip(cluster.brokers.values(), pages, strict=True):
-                broker.env |= store.environment | page
+            for broker in cluster.brokers.values():
+                broker.env |= store.environment | probe_ports()
             try:
                 cluster.start(PATIENCE_S)
                 west = cluster.start_waiting(
-                    PATIENCE_S, site="west", settings=store.environment | standby_page
+                    PATIENCE_S, site="west", settings=store.environment | probe_ports() | self._planted
                 )
                 async with connect(voters) as bus:
                     await bus.add_broker(west.node_id, client=west.client_address, peer=west.peer_address)
@@ -138,7 +148,7 @@ class Soak:
                 await asyncio.sleep(interval_s)
 
     def _sample_own(self, now: float) -> None:
-        self.watch.client.append((now, float(probe.own_rss_anon())))
+        self.watch.client.append((now, heap.measure()))
         counts = {f"client {name}": count for name, count in probe.held_by(os.getpid()).items()}
         counts |= {f"{name} files": probe.files(self._directory / name) for name in ("archive", "backup")}
         for name, count in counts.items():
@@ -199,10 +209,10 @@ class Soak:
         if len(self.watch.client) % 12:
             return
         parts = [
-            f"{node} rss {each.rss_anon / 1e6:.0f} disk {each.disk / 1e6:.0f} MB"
+            f"{node} heap {each.heap.used / 1e6:.0f} disk {each.disk / 1e6:.0f} MB"
             for node, each in samples.items()
         ]
-        own = self.watch.client[-1][1] / 1e6
+        own = self.watch.client[-1][1].used / 1e6
         say(
             f"{now:.0f} s: published {self.load.published:,}; {'; '.join(parts)}; load generator {own:.0f} MB"
         )

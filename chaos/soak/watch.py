@@ -13,6 +13,7 @@ from statistics import mean
 import msgspec
 
 from holdfast.chaos.drills.curves import Curve, Mark, Point
+from holdfast.chaos.soak.heap import Heap
 from holdfast.chaos.soak.plot import panel
 from holdfast.chaos.soak.probe import MB, NodeSample
 from holdfast.chaos.soak.returns import Return
@@ -28,26 +29,48 @@ _TABLES = tuple(table.value for table in Table if table is not Table.META)
 _OF_THE_LOG = ("journal", "index", "refs", "pieces")
 #: These tables remember the latest 1,000 deleted topics and 1,024 moves of groups. Only further rows count.
 _REMEMBERED_ROWS = {"topics": 1000, "cursors": 1024}
-#: Brokers keep their log from one backup to the next, so the log's tables, their data and their memory are
-#: sawtooths. One tooth lasts at most this long, also on a busy machine.
+#: Brokers keep their log from one backup to the next, so the log's tables and their data are sawtooths. One
+#: tooth lasts at most this long, also on a busy machine.
 _BACKUP_CYCLE_S = 240.0
 #: The troughs cannot rise during the first tooth. From this length on, that tooth ends within the warm-up.
 SAWTOOTH_RUN_S = _BACKUP_CYCLE_S / WARM_UP
 #: How far each count of a broker may rise. The series of deleted names stay for two minutes, so their number
 #: follows the speed of the machine.
 _COUNT_ALLOWANCES = {"threads": 8, "descriptors": 8, "metric series": 2000}
+#: Python's blocks may rise by this number. At about 100 bytes each, they take as much as the heap may rise.
+_BLOCKS_ALLOWANCE = 50_000
 #: The report describes a run in this many equal periods.
 _PERIODS = 6
+
+Heaps = list[tuple[float, Heap]]
 
 
 def _judge_rows(points: list[Point], *, min_duration_s: float = 0.0) -> Trend:
     return judge(points, share=0.1, allowance=500, min_duration_s=min_duration_s)
 
 
+def _heap_mb(heaps: Heaps) -> list[Point]:
+    return [(t, heap.used / MB) for t, heap in heaps]
+
+
+def _blocks(heaps: Heaps) -> list[Point]:
+    return [(t, float(heap.blocks)) for t, heap in heaps]
+
+
+def _judge_heap(owner: str, heaps: Heaps) -> dict[str, Trend]:
+    """Judge both parts of a process's heap. A slow leak stays within the allowance of a short run."""
+    return {
+        f"{owner} heap": judge(_heap_mb(heaps), min_duration_s=SAWTOOTH_RUN_S),
+        f"{owner} blocks": judge(_blocks(heaps), allowance=_BLOCKS_ALLOWANCE, min_duration_s=SAWTOOTH_RUN_S),
+    }
+
+
 def _describe(samples: Sequence[NodeSample]) -> str:
     commits = samples[-1].commits.since(samples[0].commits)
     return (
-        f"memory {mean(it.rss_anon for it in samples) / MB:.0f} MB, "
+        f"heap {mean(it.heap.used for it in samples) / MB:.1f} MB, "
+        f"blocks {mean(it.heap.blocks for it in samples):.0f}, "
+        f"resident {mean(it.rss_anon for it in samples) / MB:.0f} MB, "
         f"data {mean(it.used for it in samples) / MB:.0f} MB, file {samples[-1].disk / MB:.0f} MB, "
         f"free pages {mean(it.free_pages for it in samples):.0f}, "
         f"commits {commits.mean_ms:.1f} ms (99 % within {commits.p99_bound_ms:g} ms), "
@@ -57,14 +80,14 @@ def _describe(samples: Sequence[NodeSample]) -> str:
 
 @dataclass
 class Watch:
-    """``nodes``: samples by broker; ``client``: the load generator's own memory, bytes.
+    """``nodes``: samples by broker; ``client``: the load generator's heap, which is mostly the clients'.
 
     A broker that was restarted begins anew, perhaps with an empty disk, which would
     hide a leak: it is shown, and not judged. The state is the same on all.
     """
 
     nodes: dict[str, list[tuple[float, NodeSample]]] = field(default_factory=dict)
-    client: list[Point] = field(default_factory=list)
+    client: Heaps = field(default_factory=list)
     #: The load generator's threads and descriptors, and the files of the archive and of the backup.
     counts: dict[str, list[Point]] = field(default_factory=dict)
     published: list[Point] = field(default_factory=list)
@@ -92,6 +115,12 @@ class Watch:
     def steady(self) -> list[str]:
         """Brokers that ran all the time."""
         return [node for node in self.nodes if node not in self.restarted]
+
+    def heaps(self, node: str) -> Heaps:
+        return [(t, s.heap) for t, s in self.nodes[node]]
+
+    def heap_mb(self, node: str) -> list[Point]:
+        return _heap_mb(self.heaps(node))
 
     def rss_mb(self, node: str) -> list[Point]:
         return [(t, s.rss_anon / MB) for t, s in self.nodes[node]]
@@ -124,10 +153,11 @@ class Watch:
         return lines
 
     def trends(self) -> dict[str, Trend]:
-        """What is judged, by name. Memory, data and disk in MB; rows may grow by a tenth, or by 500."""
-        found: dict[str, Trend] = {"client memory": judge([(t, v / MB) for t, v in self.client])}
+        """What is judged, by name. Heap, data and disk in MB; rows may grow by a tenth, or by 500."""
+        found = _judge_heap("client", self.client)
         found |= {name: judge(points, allowance=8) for name, points in self.counts.items()}
         for node in self.steady:
+            found |= _judge_heap(node, self.heaps(node))
             for name, allowance in _COUNT_ALLOWANCES.items():
                 found[f"{node} {name}"] = judge(self.count(node, name), allowance=allowance)
             found[f"{node} disk"] = judge(self.disk_mb(node), allowance=DISK_ALLOWANCE_MB)
@@ -139,15 +169,9 @@ class Watch:
         return found
 
     def _sawtooth_trends(self, node: str) -> dict[str, Trend]:
-        """Judge the series that rise and fall with the backups, most of them by their troughs."""
-        sizes = {
-            # Memory dips only for seconds, so the depth of its troughs would depend on the samples' timing.
-            "memory": self.rss_mb(node),
-            "data": troughs([(t, s.used / MB) for t, s in self.nodes[node]], _BACKUP_CYCLE_S),
-        }
-        found = {
-            f"{node} {name}": judge(points, min_duration_s=SAWTOOTH_RUN_S) for name, points in sizes.items()
-        }
+        """Judge the series that rise and fall with the backups by their troughs."""
+        data = troughs([(t, s.used / MB) for t, s in self.nodes[node]], _BACKUP_CYCLE_S)
+        found = {f"{node} data": judge(data, min_duration_s=SAWTOOTH_RUN_S)}
         for table in _OF_THE_LOG:
             rows = troughs(self.rows(node, table), _BACKUP_CYCLE_S)
             found[f"{node} rows of {table}"] = _judge_rows(rows, min_duration_s=SAWTOOTH_RUN_S)
@@ -161,8 +185,8 @@ class Watch:
                     out.write(
                         msgspec.json.encode({"at": round(at, 1), "node": node, "sample": sample}) + b"\n"
                     )
-            for at, memory in self.client:
-                out.write(msgspec.json.encode({"at": round(at, 1), "client_rss_anon": memory}) + b"\n")
+            for at, heap in self.client:
+                out.write(msgspec.json.encode({"at": round(at, 1), "client_heap": heap}) + b"\n")
 
     def panels(self) -> list[Curve]:
         """For the report."""
@@ -171,8 +195,7 @@ class Watch:
             (t, (n - before) / max(t - since, 1e-9))
             for (since, before), (t, n) in zip(self.published, self.published[1:], strict=False)
         ]
-        memory: dict[str, list[Point]] = {node: self.rss_mb(node) for node in self.nodes}
-        memory["load generator"] = [(t, v / MB) for t, v in self.client]
+        heaps = {node: self.heaps(node) for node in self.nodes} | {"load generator": self.client}
         leader_rows = {table: [(t, float(s.rows[table])) for t, s in self._leader()] for table in _OF_THE_LOG}
         small_rows = {
             table: [(t, float(s.rows[table])) for t, s in self._leader()]
@@ -180,7 +203,9 @@ class Watch:
             if table not in _OF_THE_LOG
         }
         return [
-            panel("Own memory (RssAnon)", "MB", dict(memory)),
+            panel("Heap in use", "MB", {owner: _heap_mb(line) for owner, line in heaps.items()}),
+            panel("Python's blocks", "", {owner: _blocks(line) for owner, line in heaps.items()}),
+            panel("Resident memory (RssAnon)", "MB", {node: self.rss_mb(node) for node in self.nodes}),
             panel("Data file, allocated", "MB", {node: self.disk_mb(node) for node in self.nodes}),
             panel(
                 "Data in it",

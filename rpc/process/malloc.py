@@ -53,20 +53,37 @@ class _Mallinfo2(ctypes.Structure):
     )
 
 
+def _read_heap() -> _Mallinfo2 | None:
+    """Return glibc's statistics of the heap, or None with another C library."""
+    info = getattr(ctypes.CDLL(None), "mallinfo2", None)  # This function exists from glibc 2.33 on.
+    if info is None:
+        return None
+    info.restype = _Mallinfo2
+    heap: _Mallinfo2 = info()
+    return heap
+
+
+def used_bytes() -> int:
+    """Return the bytes that this process has allocated and not freed, including separately mapped blocks.
+
+    Raises:
+        OSError: the C library does not count them.
+    """
+    if (heap := _read_heap()) is None:
+        raise OSError("measuring the heap needs glibc 2.33 or later")
+    return int(heap.uordblks + heap.hblkhd)
+
+
 def give_back() -> bool:
     """Give free memory back to the kernel if it exceeds ``EXCESS_BYTES``, and tell whether any was given.
 
     The call takes some milliseconds when much is free, and any thread may make it.
     """
-    library = ctypes.CDLL(None)
-    info = getattr(library, "mallinfo2", None)  # This function exists from glibc 2.33 on.
-    trim = getattr(library, "malloc_trim", None)
-    if info is None or trim is None:
+    heap = _read_heap()
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    if heap is None or trim is None or heap.fordblks <= EXCESS_BYTES:
         return False
-    info.restype = _Mallinfo2
     trim.argtypes = (ctypes.c_size_t,)
-    if info().fordblks <= EXCESS_BYTES:
-        return False
     return bool(trim(KEEP_BYTES))
 
 

@@ -103,3 +103,21 @@ async def test_a_visit_deletes_what_it_has_created():
         assert await attempt() == []
         assert [topic.name for topic in await activity.bus.topics()] == ["visits"]
         assert await activity.bus.groups() == await activity.bus.routes() == []
+
+
+async def test_visits_reuse_their_names_except_those_that_a_failed_round_may_have_left(monkeypatch):
+    monkeypatch.setattr(Visits, "NAMES", 2)
+    names, delete_group = [], holdfast.Client.delete_group
+
+    async def fails_in_the_fourth_round(bus, name):
+        names.append(name)
+        if len(names) == 4:
+            raise TimeoutError
+        await delete_group(bus, name)
+
+    monkeypatch.setattr(holdfast.Client, "delete_group", fails_in_the_fourth_round)
+    async with prepared(Visits) as (_, attempt):
+        assert [len(await attempt()) for _ in range(7)] == [0, 0, 0, 1, 0, 0, 0]
+    assert names[0] == names[2] != names[1] == names[3]
+    assert names[3] not in names[4:]
+    assert names[4] == names[6]

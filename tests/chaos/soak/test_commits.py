@@ -26,7 +26,7 @@ def test_many_quick_commits_do_not_hide_a_slow_period():
     seen, (_, sample) = Watch(), watch(seconds=1).nodes["n1"][0]
     for at, reading in ((0, Commits()), (600, commits(10_000, 0)), (1200, commits(10_000, 10))):
         seen.note(at, "n1", replace(sample, commits=reading))
-    sizes = "memory 80 MB, data 40 MB, file 50 MB, free pages 10"
+    sizes = "heap 25.0 MB, blocks 400000, resident 80 MB, data 40 MB, file 50 MB, free pages 10"
     assert seen.describe_periods() == [
         f"n1 until minute 10: {sizes}, commits 1.0 ms (99 % within 1 ms), large writes 0.00 processor ms",
         f"n1 until minute 20: {sizes}, commits 80.0 ms (99 % within 100 ms), large writes 2.00 processor ms",

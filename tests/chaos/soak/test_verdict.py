@@ -30,6 +30,7 @@ def test_a_steady_run_is_well() -> None:
     line, _, well = verdict(soak(watch()))
     assert well
     assert line.startswith("soak: minutes=30 published=1000 lost=0 duplicated=0 ")
+    assert " heap_mb_first=25 heap_mb_last=25 rss_mb_first=80 rss_mb_last=80 disk_mb_first=50 " in line
     assert line.endswith(" flat=yes")
 
 
@@ -44,11 +45,11 @@ def test_a_short_run_finds_a_table_that_grows() -> None:
 
 
 def test_a_short_run_names_what_it_cannot_judge() -> None:
-    line, notes, well = verdict(soak(watch("memory", seconds=180)))
+    line, notes, well = verdict(soak(watch("heap", seconds=180)))
     assert well
     assert line.endswith(" flat=partly")
-    (note,) = [note for note in notes if "n2 memory" in note]
-    assert note.startswith("NOT JUDGED: n1 memory, n1 data, n1 rows of journal, ")
+    (note,) = [note for note in notes if "n2 heap" in note]
+    assert note.startswith("NOT JUDGED: client heap, client blocks, n1 heap, n1 blocks, n1 data, ")
     assert "producers" not in note
     assert "more than 12 minutes" in note
 

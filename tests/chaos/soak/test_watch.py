@@ -2,7 +2,6 @@
 
 import json
 import tracemalloc
-import weakref
 from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
@@ -11,7 +10,7 @@ import lmdb
 
 from holdfast.chaos.drills.curves import Mark
 from holdfast.chaos.soak.plot import page, panel
-from holdfast.chaos.soak.probe import own_rss_anon, read_tables
+from holdfast.chaos.soak.probe import read_tables
 from holdfast.chaos.soak.watch import Watch
 from holdfast.storage import pieces
 from holdfast.storage.port import Table
@@ -28,8 +27,9 @@ def test_a_steady_run_is_flat() -> None:
 
 
 def test_each_kind_of_growth_is_named() -> None:
-    assert not_flat(watch("memory")) == ["n2 memory"]
-    assert not_flat(watch("client")) == ["client memory"]
+    for part in ("heap", "blocks"):
+        assert not_flat(watch(part)) == [f"n2 {part}"]
+        assert not_flat(watch(f"client {part}")) == [f"client {part}"]
     assert not_flat(watch("data")) == ["n1 data", "n2 data"]
     assert not_flat(watch("disk")) == ["n1 disk", "n2 disk"]
     assert not_flat(watch("producers")) == ["n1 rows of producers", "n2 rows of producers"]
@@ -57,13 +57,8 @@ def test_the_log_that_brokers_keep_between_backups_is_no_leak_and_hides_none() -
         assert not_flat(seen) == named
 
 
-def test_samples_that_begin_to_miss_a_short_dip_of_memory_show_no_leak() -> None:
-    seen = watch()
-    seen.nodes["n1"] = [
-        (at, replace(it, rss_anon=60_000_000) if at % 200 == 0 and at < 1200 else it)
-        for at, it in seen.nodes["n1"]
-    ]
-    assert not_flat(seen) == []
+def test_freed_memory_that_stays_resident_is_no_leak() -> None:
+    assert not_flat(watch("resident")) == []
 
 
 def test_the_pieces_of_large_entries_are_no_free_pages(tmp_path: Path) -> None:
@@ -124,13 +119,3 @@ def test_the_samples_of_the_brokers_take_no_memory_during_the_run() -> None:
         tracemalloc.stop()
     assert held < 300_000
     assert seen.nodes == wanted.nodes
-
-
-def test_garbage_does_not_count_as_memory_of_the_clients(monkeypatch) -> None:
-    cycle = Watch()
-    cycle.returns.append(cycle)
-    garbage = weakref.ref(cycle)
-    monkeypatch.setattr("holdfast.chaos.proc.anonymous_bytes", lambda *_: int(garbage() is not None))
-    assert own_rss_anon() == 1
-    del cycle
-    assert own_rss_anon() == 0

@@ -1,0 +1,39 @@
+"""The soak's samples and its judge find the planted leak in a real broker, and none in a sound broker."""
+
+import asyncio
+import ctypes
+import random
+
+import pytest
+
+import holdfast
+from holdfast.chaos.processes import LocalCluster
+from holdfast.chaos.soak import probe
+from holdfast.chaos.soak.broker import LEAK_VARIABLE
+from holdfast.chaos.soak.run import BROKER_MODULE, probe_ports
+from holdfast.chaos.soak.watch import Watch
+
+pytestmark = [
+    pytest.mark.skipif(not hasattr(ctypes.CDLL(None), "mallinfo2"), reason="glibc counts the heap"),
+    pytest.mark.not_with_secure("the soak's brokers have no certificates"),
+]
+
+
+@pytest.mark.parametrize(
+    ("planted", "growing"),
+    [({}, []), ({LEAK_VARIABLE: "true"}, ["n1 heap", "n1 blocks"])],
+    ids=["sound", "leak"],
+)
+async def test_only_a_leak_makes_the_heap_grow(planted, growing, tmp_path):
+    # The usual quota lets the broker keep its whole log, so a large cache of the log would grow, too.
+    settings = {"HOLDFAST_TELEMETRY_ENABLED": "true"} | probe_ports() | planted
+    value, watch = random.Random(0).randbytes(500_000), Watch()
+    with LocalCluster(tmp_path, size=1, settings=settings, module=BROKER_MODULE) as cluster:
+        async with holdfast.connect(cluster.endpoints) as bus:
+            await bus.create_topic("t", partitions=1)
+            for step in range(7):
+                for _ in range(20):
+                    await bus.publish("t", value)
+                watch.note(step, "n1", await asyncio.to_thread(probe.sample, cluster, "n1"))
+    trends = watch.trends()
+    assert [name for name in ("n1 heap", "n1 blocks") if not trends[name].flat] == growing
