@@ -24,7 +24,7 @@ from holdfast.storage import pieces
 from holdfast.storage.damage import START_OVER
 from holdfast.storage.hints.faults import FaultWatch
 from holdfast.storage.hints.page_cache import PageCache
-from holdfast.storage.hints.support import open_page_cache
+from holdfast.storage.hints.support import NoHintsError, open_page_cache
 from holdfast.storage.port import Table
 from holdfast.storage.waits import Waits
 from holdfast.storage.write_ahead import EPOCH
@@ -74,8 +74,9 @@ class Environment:
         self.map_size = map_size
         self.waits = waits
         self.faults = FaultWatch()
-        #: This is None where hints cannot work.
+        #: This is None where hints cannot work, and ``hints_off`` then says why.
         self.page_cache: PageCache | None = None
+        self.hints_off = ""
         self._lock = threading.Lock()
         self._users = 0
         self._closing: Callable[[], None] | None = None
@@ -86,7 +87,10 @@ class Environment:
             # closing any descriptor of a file would release LMDB's locks on that file.
             for name in ("data.mdb", "lock.mdb"):
                 inherit_owner(path / name, within=path.parent, create=True)
-            self.page_cache = open_page_cache(path / "data.mdb", waits)
+            try:
+                self.page_cache = open_page_cache(path / "data.mdb", waits)
+            except NoHintsError as error:
+                self.hints_off = str(error)
             self.env: lmdb.Environment = lmdb.open(
                 str(path),
                 map_size=map_size,

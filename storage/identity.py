@@ -169,6 +169,7 @@ def open_store(
     except BaseException:
         store.close()
         raise
+    store.warn_if_hints_are_off()
     return store
 
 

@@ -187,6 +187,15 @@ class LmdbStore:
     def page_size(self) -> int:
         return self._side.environment.page_size
 
+    @property
+    def hints_off(self) -> str:
+        return self._side.environment.hints_off
+
+    def warn_if_hints_are_off(self) -> None:
+        """Log the cause and the cure, if the environment in use has no hints."""
+        if self.hints_off:
+            logger.warning("reads of old data may delay other calls. %s", self.hints_off)
+
     def read(self, *, whole_rows: bool = False) -> _Snapshot:
         return _Snapshot(self, buffers=not whole_rows)
 
@@ -327,6 +336,8 @@ class LmdbStore:
         self._reserved_to = 0
         self._reserved_after = -1
         old.retire(lambda: self._remove_later(old.path))
+        if self.hints_off != old.hints_off:
+            self.warn_if_hints_are_off()
 
     def _remove_later(self, path: Path) -> None:
         # A thread deletes the files, because that is slow and the caller may be on the event loop. The lock

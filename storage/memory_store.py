@@ -256,6 +256,10 @@ class MemoryStore:
             self._revert(self._shown)
             self._broken = None
 
+    @property
+    def hints_off(self) -> str:
+        return ""
+
     def usage(self) -> Usage:
         return Usage(self._committed_size, self._quota, self.disk_free)
 

@@ -257,6 +257,11 @@ class Store(Protocol):
     #: ``read`` passes this function to its readers, as ``Reader.on_cold``.
     on_cold: ColdGuard | None
 
+    @property
+    def hints_off(self) -> str:
+        """Say why cold rows are read without hints, and how to change that. Return "" if all is well."""
+        ...
+
     def read(self, *, whole_rows: bool = False) -> AbstractContextManager[Reader]:
         """Open a snapshot of the visible data. Hold it briefly, and never across an await.
 

@@ -26,6 +26,7 @@ from holdfast.common.feature_levels import ARCHIVE, REPLAYS
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
 from holdfast.operations.archive import of_archive
+from holdfast.operations.data_files import of_hints
 from holdfast.operations.disks import Space, of_disk_speed, of_slow_leader, of_space, space_of
 from holdfast.operations.doubled_routes import needs_topics, of_doubled
 from holdfast.operations.findings import Expiry, Finding
@@ -130,6 +131,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         *of_disk_speed(health, activity, now),
         *of_slow_leader(health),
         *islice(filter(None, map(_outage, diagnoses.values())), 2 * limit),
+        *of_hints(health),
         *of_sites(health),
         *findings.of_copies(health),
         *archive[:limit],

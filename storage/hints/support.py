@@ -1,9 +1,8 @@
-"""Tests at the start whether hints can work with this kernel and this build of LMDB."""
+"""Tests at the start whether hints can work with this system and this build of LMDB."""
 
 from __future__ import annotations
 
 import ctypes
-import logging
 import os
 import sys
 from functools import cache
@@ -11,30 +10,62 @@ from pathlib import Path
 
 import lmdb
 
+from holdfast.storage.hints.call_filter import forbidden_call
 from holdfast.storage.hints.layout import MISREAD, PAGE_HEADER, LayoutError, Tree
 from holdfast.storage.hints.page_cache import PageCache
 from holdfast.storage.waits import Waits
-
-logger = logging.getLogger(__name__)
 
 #: These rows need a branch, several leaves and overflow pages, whatever the size of a page is.
 _SMALL_ROWS, _SMALL_VALUE = 200, bytes(500)
 _LARGE_KEY, _LARGE_VALUE = b"100 large", bytes(range(256)) * 256
 
 
-def open_page_cache(path: Path, waits: Waits) -> PageCache | None:
-    """Open a data file for hints. After None, the caller must leave the kernel's read-ahead on."""
-    if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
-        try:
-            _check_layout()
-            return PageCache(path, waits)
-        except PermissionError:
-            pass  # LMDB cannot open the file either, and its error has the advice.
-        except (*MISREAD, OSError, lmdb.Error) as error:
-            logger.warning(
-                "reads of old data may delay other calls, because they cannot be announced: %r", error
-            )
-    return None
+class NoHintsError(Exception):
+    """Tells an operator, in whole sentences, why hints are off and how to turn them on."""
+
+    def __init__(self, cause: str, cure: str) -> None:
+        super().__init__(f"Read hints are off, because {cause}. To turn them on, {cure}.")
+
+
+def open_page_cache(path: Path, waits: Waits) -> PageCache:
+    """Open a data file for hints.
+
+    Raises:
+        NoHintsError: hints cannot work, so the caller must leave the kernel's read-ahead on.
+    """
+    if sys.platform != "linux" or not hasattr(os, "posix_fadvise"):
+        raise NoHintsError("they need Linux", "run the broker on Linux")
+    _check_filter()
+    try:
+        _check_layout()
+        return PageCache(path, waits)
+    except MISREAD as error:
+        raise NoHintsError(
+            "this build of LMDB has an unknown layout",
+            "install the wheel of the package lmdb from PyPI, on a 64-bit little-endian machine",
+        ) from error
+    except (OSError, lmdb.Error) as error:
+        raise NoHintsError(
+            f"their test failed ({error})",
+            "run the broker directly on Linux or in an ordinary container, with /proc mounted, "
+            "without a limit on its address space, and with its data on a local disk",
+        ) from error
+
+
+def _check_filter() -> None:
+    try:
+        call = forbidden_call()
+    except OSError as error:
+        raise NoHintsError(
+            f"a filter of system calls is in force, and the child process that tests it failed ({error})",
+            "let the broker start Python as a child process, and restart the broker",
+        ) from error
+    if call:
+        raise NoHintsError(
+            f"a filter of system calls forbids {call}",
+            f"allow {call} and restart the broker; under systemd, add the line SystemCallFilter={call} "
+            "after the unit's other such lines",
+        )
 
 
 @cache

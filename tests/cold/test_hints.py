@@ -2,6 +2,7 @@
 
 import random
 import sys
+from unittest.mock import Mock
 
 import pytest
 
@@ -140,16 +141,38 @@ def test_misread_pages_change_no_result_and_no_hint_leaves_the_file(stores, monk
     assert all(0 <= start < end <= (store.path / "data.mdb").stat().st_size for start, end in hints)
 
 
-@pytest.mark.parametrize("cause", ["layout", "kernel"])
-def test_the_read_ahead_stays_on_where_hints_cannot_work(stores, monkeypatch, caplog, cause):
+@pytest.mark.parametrize(
+    ("cause", "reason"),
+    [
+        ("layout", "unknown layout"),
+        ("kernel", "does not tell which pages are cached"),
+        ("permission", "not permitted"),
+        ("system", "need Linux"),
+    ],
+)
+def test_the_read_ahead_stays_on_where_hints_cannot_work(stores, monkeypatch, caplog, cause, reason):
     assert not stores.open("usual")._side.environment.env.flags()["readahead"]
     if cause == "layout":
         support._check_layout.cache_clear()
         monkeypatch.setattr(support, "PAGE_HEADER", layout.PAGE_HEADER + 8)
-    else:
+    elif cause == "kernel":
         monkeypatch.setattr(PageCache, "holds", lambda *_: True)
+    elif cause == "permission":
+        monkeypatch.setattr(PageCache, "holds", Mock(side_effect=PermissionError("not permitted")))
+    else:
+        monkeypatch.setattr(support, "sys", Mock(platform="darwin"))
     store = stores.open(level=10)
     (index,) = append(store, [LARGE])
     assert store._side.environment.env.flags()["readahead"]
     assert journal.expect(store.writer(), index).command == command(index, LARGE)
-    assert "reads of old data may delay other calls" in caplog.text
+    assert f"reads of old data may delay other calls. {store.hints_off}" in caplog.text
+    assert reason in store.hints_off
+    assert "To turn them on" in store.hints_off
+
+
+def test_a_store_that_loses_its_hints_with_a_snapshot_says_so(stores, monkeypatch, caplog):
+    store = stores.open()
+    monkeypatch.setattr(PageCache, "holds", Mock(side_effect=OSError("mmap failed")))
+    store.stage().install()
+    assert "mmap failed" in store.hints_off
+    assert store.hints_off in caplog.text

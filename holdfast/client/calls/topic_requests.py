@@ -79,6 +79,7 @@ def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
         refused_copies=tuple(sorted(status.refused_copies.items())),
         configuration_index=status.configuration_index,
         flush_seconds=status.flush_seconds,
+        hints_off=status.hints_off,
         needs_vacuum=status.needs_vacuum,
         level=max(status.level, 1),
         highest_level=max(status.highest_level, 1),

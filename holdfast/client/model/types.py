@@ -596,6 +596,8 @@ class ClusterInfo:
     flush_seconds: float = 0.0
     #: The id and peer address of each process refused in the last 15 s because another broker has its id.
     refused_copies: tuple[tuple[str, str], ...] = ()
+    #: Why the broker reads cold data without hints, and how to turn them on. It is empty if hints are on.
+    hints_off: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -82,6 +82,7 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
         quota_bytes=usage.quota,
         accepting_writes=status.accepting_writes and status.has_room,
         flush_seconds=status.queue.usual_flush_s,
+        hints_off=node.store.hints_off,
         joining=status.joining,
         level=status.level.level,
         highest_level=status.level.highest,

@@ -27,6 +27,7 @@ from holdfast.rpc.services.monitoring.activity import ActivityService
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.settings import make
 from holdfast.storage.damage import DamagedRowError
+from holdfast.storage.hints import support
 from holdfast.storage.identity import open_existing
 from holdfast.storage.partitions import scan_states, write_state
 from holdfast.storage.port import Table
@@ -280,6 +281,15 @@ async def four_readers_that_wait_for_a_minute(scene):
     yield
     for _ in range(6):
         await sample(scene)
+
+
+@row("hints_off")
+async def a_filter_that_forbids_mincore(scene):
+    scene.patch.setattr(support, "forbidden_call", lambda: "mincore")
+    await scene.begin()
+    assert "SystemCallFilter=mincore" in (yield).advice
+    scene.patch.undo()
+    await scene.start("n1")
 
 
 @row("slow_free_list")
