@@ -38,7 +38,7 @@ def findings(shop, status=3):
 def test_the_manuals_commands_stop_and_continue_a_worker(shop):
     handled = start_worker(shop)
     before = shop.publish("orders")
-    pause, resume = recipe("build/common-tasks.md", "Pause and resume a group")
+    pause, resume = recipe("operate/pause.md", "Pause a group")
     printed = shop.run(pause)
     assert "no record is in flight" in printed.out
     assert "warning" not in printed.err
