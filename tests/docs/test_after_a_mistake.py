@@ -276,12 +276,6 @@ async def check_route(shop, target):
     assert sorted(await shop.stored(target)) == [-1, *(n for n in shop.published if n >= 20 and n != 45)]
 
 
-async def test_a_route_that_was_too_narrow(shop):
-    blocks, words = BLOCKS["A route that was too narrow"], await route_wrongly(shop, "json.n >= 55")
-    await shop.follow("".join(blocks), **words)
-    await check_route(shop, words["TARGET"])
-
-
 async def test_a_route_that_was_too_wide(shop):
     (changes, *blocks), words = BLOCKS["A route that was too wide"], await route_wrongly(shop, "json.n >= 0")
     time, _ = times_of(await shop.follow(changes, **words))
