@@ -56,7 +56,7 @@ class _Entry(NamedTuple):
 
 def index() -> str:
     """Return the list of all names. Each has an anchor, so that links to a name work without its subject."""
-    parts = ["## Everyday calls", _everyday_calls("python/")]
+    parts = ["## Everyday calls", _everyday_calls()]
     for subject in SUBJECTS:
         path = f"python/{subject.page}.md"
         links = [
@@ -70,9 +70,7 @@ def index() -> str:
 def page(subject: Subject) -> str:
     """Return the page of a subject."""
     entries = _entries_of(subject)
-    links = ",\n".join(f"[{entry.name}](#{_anchor(entry.name)})" for entry in entries)
-    contents = f"This page of the [Python reference](../python.md) describes\n{links}."
-    parts = [f"# {subject.title}", contents]
+    parts = [f"# {subject.title}", "The [index of the Python reference](../python.md) lists all names."]
     for number, entry in enumerate(entries):
         parts += [entry.text, _methods_after(entries[:number], entry)]
     return _join(*parts)
@@ -100,11 +98,11 @@ def _repeats(entry: _Entry, other: _Entry, name: str) -> bool:
     return text == original
 
 
-def _everyday_calls(folder: str) -> str:
-    """Return a table of the calls that most programs need, with links to their pages in a folder."""
+def _everyday_calls() -> str:
+    """Return a table of the calls that most programs need, with links to their pages."""
     methods, rows = _methods(_bases(Client)), []
     for name in everyday.CALLS.split():
-        link = f"{folder}{_subject_of_call(name).page}.md#{_anchor(f'Client.{name}')}"
+        link = f"python/{_subject_of_call(name).page}.md#{_anchor(f'Client.{name}')}"
         rows.append((f"[`bus.{name}`]({link})", _doc(methods[name]).partition("\n\n")[0]))
     return markdown.table(("call", "purpose"), rows).rstrip()
 
@@ -162,8 +160,8 @@ def _describe(name: str, value: Any) -> str:
             return _with_everyday_arguments_first(node)
         return _join(_signature(node, name), _doc(node))
     if value is Client:
-        rest = "The [index](../python.md) lists all other calls by subject."
-        return _join(_doc(node), "Most programs need only these calls:", _everyday_calls(""), rest)
+        calls = "The index lists the [everyday calls](../python.md#everyday-calls), and then all by subject."
+        return _join(_doc(node), calls)
     if value is SyncClient:
         return _doc(node)
     bases = _own_bases(value)

@@ -27,6 +27,7 @@ def test_commands_keep_their_options(release):
         assert not left_over, name
         now |= {(name, option) for each in command.params for option in [*each.opts, *each.secondary_opts]}
         spellings = " ".join(re.findall(r"(?m)^[*|] `(-[^`]*)`", section))
+        spellings += " ".join(re.findall(r"(?m)^\[Settings of [^:]*:( .*)", section)).replace("`", "")
         then |= {(name, option) for option in re.findall(r"(?<!\S)-[\w-]+", spellings)}
     assert len(then) > 100
     assert then - now == set()
