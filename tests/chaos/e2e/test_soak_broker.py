@@ -37,3 +37,5 @@ async def test_only_a_leak_makes_the_heap_grow(planted, growing, tmp_path):
                 watch.note(step, "n1", await asyncio.to_thread(probe.sample, cluster, "n1"))
     trends = watch.trends()
     assert [name for name in ("n1 heap", "n1 blocks") if not trends[name].flat] == growing
+    (_, first_mb), *_, (_, last_mb) = watch.heap_mb("n1")
+    assert growing or last_mb - first_mb < 6, "a cache that fills in the warm-up could hide a leak"
