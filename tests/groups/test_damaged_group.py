@@ -43,6 +43,63 @@ def test_the_leader_stops_and_another_broker_serves_the_group(take):
         stage.front.close()
 
 
+@pytest.mark.parametrize("take", [by_stream, by_call])
+def test_a_leader_that_cannot_read_a_partition_stops_and_its_consumer_goes_on(take, monkeypatch):
+    stage = Stage(level=LATEST)
+    process = stage.program()
+    damaged = stage.sim.leader()
+
+    def fetch_at_damage(*_, **__):
+        # The damage comes only now, because it would otherwise stop the leader when it applies the publish.
+        (key,) = damaged.store.keys(Table.PARTITIONS)
+        damaged.store.commit()
+        assert damaged.store.damage(Table.PARTITIONS, key, 1)
+        with damaged.store.read() as reader:
+            reader.get(Table.PARTITIONS, key)
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.create_group("g", GroupDefinition(topics=["t"], ordering="none"))
+            waiting = asyncio.create_task(take(bus))
+            await asyncio.sleep(1)
+            live = stage.front.processes[damaged.node_id].services.node.groups.current.live
+            monkeypatch.setattr(live, "fetch", fetch_at_damage)
+            await bus.publish("t", b"a")
+            return [record.value for record in await waiting]
+
+    try:
+        assert stage.run(story(), process) == [b"a"]
+        assert isinstance(damaged.failure, DamagedRowError)
+    finally:
+        stage.front.close()
+
+
+def test_a_waiting_receive_goes_on_at_another_broker_if_a_damaged_row_ends_its_group():
+    stage = Stage(level=LATEST)
+    process = stage.program()
+    damaged = stage.sim.leader()
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("t", partitions=1)
+            await bus.create_group("g", GroupDefinition(topics=["t"], ordering="none"))
+            waiting = asyncio.create_task(by_call(bus))
+            await asyncio.sleep(1)
+            damaged.store.commit()
+            assert damaged.store.damage(Table.GROUPS, b"g", 1)
+            live = stage.front.processes[damaged.node_id].services.node.groups.current.live
+            live.groups["g"].changed(0, damaged.clock.monotonic())
+            await bus.publish("t", b"a")
+            return [record.value for record in await waiting]
+
+    try:
+        assert stage.run(story(), process) == [b"a"]
+        assert stage.front.loops.errors == []
+    finally:
+        stage.front.close()
+
+
 def test_a_leader_stops_if_a_topic_change_makes_it_read_a_damaged_topic_of_a_group():
     stage = Stage(level=LATEST)
     process = stage.program()

@@ -114,6 +114,19 @@ def test_a_partition_that_stays_after_a_revocation_is_assigned_with_its_next_rec
     assert offsets(runner.opened([P0], 2.0)) == [0]
 
 
+def test_a_partition_that_stays_during_on_revoked_is_not_revoked_at_the_old_deadline() -> None:
+    runner = core()
+    runner.assigned({P0: 5})
+    runner.opened([P0], 0.0)
+    assert runner.revoke(*P0, 0.0, 30.0) == [Revoke(P0, 30.0)]
+    assert runner.deliver([record(0)], 1.0) == [Assign((P0,))]
+    assert not runner.parted(P0)
+    out = runner.opened([P0], 2.0)
+    (job,) = begun(out)
+    out += runner.ended(job, None, 3.0) + runner.tick(31.0)
+    assert not [each for each in out if isinstance(each, Revoke)]
+
+
 def test_a_record_that_arrives_during_a_revocation_waits_for_the_next_on_assigned() -> None:
     runner = core(batch=3, max_wait=1.0)
     runner.assigned({P0: 5})

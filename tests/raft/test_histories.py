@@ -125,6 +125,23 @@ def test_data_of_the_first_level_gets_an_id_when_the_level_rises():
     assert len({status(cluster, node_id).history for node_id in cluster.ids}) == 1
 
 
+def test_a_leader_whose_id_was_never_committed_joins_the_history_of_the_next_leader():
+    cluster = SimCluster(3, settings=TODAY)
+    assert cluster.run_until(lambda: cluster.leader() is not None)
+    first = cluster.leader()
+    cluster.network.taps.append(
+        lambda sender, _, frame: None if sender == first.node_id and configuration(first).history else frame
+    )
+    assert cluster.run_until(lambda: first.engine.core.journal.configuration is not None)
+    lost = configuration(first).history
+    cluster.run_for(0.05)
+    cluster.crash(first.node_id)
+    cluster.network.taps.pop()
+    assert first_write(cluster).history != lost
+    cluster.start(first.node_id)
+    assert cluster.run_until(lambda: first.values() == [b"first"])
+
+
 def test_restored_data_of_the_first_level_has_an_id():
     cluster = SimCluster(1)
     cluster.elect()
