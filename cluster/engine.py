@@ -23,14 +23,16 @@ from concurrent.futures import Executor
 
 from holdfast.cluster import events
 from holdfast.cluster.configuration import Configuration, Member, founding
-from holdfast.cluster.ports import Clock, EventSink, Randomness, Transport
+from holdfast.cluster.ports import NO_LOAD, Clock, EventSink, Load, Randomness, Transport
 from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.cures import ALL, Cures
+from holdfast.cluster.raft.disk_meter import SAMPLE_INTERVAL, DiskMeter
 from holdfast.cluster.raft.host import MachineLike
 from holdfast.cluster.raft.membership.changes import Change
 from holdfast.cluster.raft.repair import RepairCounters
 from holdfast.cluster.raft.requests import Requests
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.cluster.raft.slow_disk import SlowDisk
 from holdfast.cluster.results import EngineStatus, PeerStatus, Progress, ResultSink
 from holdfast.errors import UnavailableError
 from holdfast.storage.damage import DamagedRowError
@@ -52,7 +54,8 @@ class Engine:
 
     ``members`` come from the settings, and apply until the log has a configuration. With no members, the node
     waits to be added to a cluster. ``watched`` tells whether a client waits for new entries here. ``threads``
-    wait for cold rows in the engine's place; a store without a disk needs none.
+    wait for cold rows in the engine's place; a store without a disk needs none. ``load`` tells a busy broker
+    from a slow disk.
 
     Any thread may call ``propose``, ``read_barrier``, ``status`` and ``stop``. Other methods belong to the
     engine's thread unless they say otherwise. After an I/O error or a proof of divergence, the engine sets
@@ -76,6 +79,7 @@ class Engine:
         own: Member | None = None,
         watched: Callable[[], bool] = lambda: False,
         threads: Executor | None = None,
+        load: Load = NO_LOAD,
     ) -> None:
         if not isinstance(members, Configuration):
             members = founding(members)
@@ -104,6 +108,8 @@ class Engine:
             threads=threads,
         )
         self._requests.attach(self.core)
+        self._disk = DiskMeter(clock, load, self.core.journal, store)
+        self._slow_disk = SlowDisk(self.core, self._disk, load)
         self.failed: BaseException | None = None
         self._stopping = False
         self._started = False
@@ -111,6 +117,7 @@ class Engine:
         self._gathering = False
         self._visible = self.core.applied_index
         self._next_usage = float("-inf")
+        self._next_sample = float("-inf")
         self._next_leave = float("-inf")
         self._next_commit = float("-inf")
         self._full = False
@@ -331,6 +338,7 @@ class Engine:
             usage=self._usage,
             damaged_rows=core.repair.counters.found,
             queue=self._requests.queue_clock.read(),
+            disk=self._disk.times,
         )
 
     def configuration(self) -> Configuration:
@@ -444,6 +452,10 @@ class Engine:
         began = clock()
         if began >= self._next_usage or requests.room < self._near_full or core.room < self._near_full:
             self._check_room(began)
+        if began >= self._next_sample:
+            self._next_sample = began + SAMPLE_INTERVAL
+            self._disk.sample(began)
+            self._slow_disk.check(began)
         for event in arrived:
             core.on_event(event, began)
         self._frames += len(arrived)
@@ -457,7 +469,7 @@ class Engine:
         if journal.needs_commit and not core.leading:
             # Flush and ack before applying, because the leader waits for the ack and not for the apply.
             before = clock()
-            core.persist_store()
+            self._disk.flush(core.persist_store)
             flushed = True
             core.sender.release(core.term)
             flush_s = clock() - before
@@ -467,7 +479,7 @@ class Engine:
         tick_s = ticked - began - flush_s
         if store.dirty or journal.applied_index != self._visible:
             # Applied entries are durable on a majority, so readers need not wait for this node's disk.
-            core.show_store()
+            self._disk.write(core.show_store)
         self._visible = journal.applied_index
         if settings.early_results:
             self._report(completed=requests)
@@ -475,14 +487,12 @@ class Engine:
             # The leader always flushes its own copy. A majority of followers would also make entries durable,
             # but relying on them does not raise throughput, and it worsens the tail latency.
             before = clock()
-            core.persist_store()
+            self._disk.flush(core.persist_store)
             flushed = True
             took = clock() - before
             flush_s += took
             requests.queue_clock.flushed(took, before)
         core.sender.release(core.term)
-        if flushed:
-            requests.queue_clock.flushes.append(flush_s)
         if flushed and core.leading and core.roster.alone:
             self._again = core.commit_index < journal.durable_index
         if not settings.early_results:

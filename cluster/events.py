@@ -155,6 +155,15 @@ class StorageFull:
 
 
 @dataclass(frozen=True, slots=True)
+class SlowDiskHandOver:
+    """Reports that a leader begins to hand over, because its flushes take much longer than its followers'."""
+
+    successor_id: str
+    flush_s: float
+    successor_flush_s: float
+
+
+@dataclass(frozen=True, slots=True)
 class LogTruncated:
     """Reports that uncommitted entries of a deposed leader were replaced."""
 

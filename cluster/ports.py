@@ -33,6 +33,26 @@ Randomness = random.Random
 
 
 @dataclass(frozen=True, slots=True)
+class Load:
+    """Reads totals of seconds that tell a busy broker from a slow disk, on the engine's thread.
+
+    A total that the system does not know stays 0.
+
+    Attributes:
+        computed_s: returns the time for which the thread has run.
+        starved_s: returns the time for which the thread has waited for a processor, as under a CPU limit.
+        read_s: returns the time for which all threads have waited for reads from the disk.
+    """
+
+    computed_s: Callable[[], float] = float
+    starved_s: Callable[[], float] = float
+    read_s: Callable[[], float] = float
+
+
+NO_LOAD = Load()
+
+
+@dataclass(frozen=True, slots=True)
 class PeerConnected:
     """Reports that the link to a peer is up in both directions.
 

@@ -128,13 +128,29 @@ class QueueTimes:
         waited_s: waiting times of the oldest operation of each entry, before it was appended, added up.
         entries: the number of entries in that sum.
         flush_s: the fastest write to the disk lately. Operations wait that long on a broker without load.
-        usual_flush_s: the median of the latest flushes, as a leader or as a follower.
     """
 
     waited_s: float = 0.0
     entries: int = 0
     flush_s: float = 0.0
-    usual_flush_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class DiskTimes:
+    """Shows how long the engine waits for its disk and for a processor; see ``raft/disk_meter.py``.
+
+    Attributes:
+        flush_s: the median of the latest flushes, as a leader or as a follower. It is 0 while it is unknown:
+            after a start, and while the broker lacks processor time.
+        long_commits: the number of long flushes and commits in the last ten minutes.
+        longest_commit_s: the longest of them.
+        starved_share: the share of the last minute in which the engine has waited for a processor.
+    """
+
+    flush_s: float = 0.0
+    long_commits: int = 0
+    longest_commit_s: float = 0.0
+    starved_share: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +204,7 @@ class EngineStatus:
     #: The space that the store used at the last measurement.
     usage: Usage | None = None
     queue: QueueTimes = QueueTimes()
+    disk: DiskTimes = DiskTimes()
     #: The number of damaged rows that this process has found.
     damaged_rows: int = 0
 

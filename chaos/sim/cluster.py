@@ -20,6 +20,7 @@ from holdfast.cluster import events as engine_events
 from holdfast.cluster.configuration import Configuration, Member, founding
 from holdfast.cluster.engine import Engine, EngineSettings
 from holdfast.cluster.levels import FIRST
+from holdfast.cluster.ports import NO_LOAD, Load
 from holdfast.cluster.raft.cures import ALL, Cures
 from holdfast.cluster.raft.host import AppliedLike, MachineLike
 from holdfast.cluster.raft.membership.changes import Change
@@ -137,6 +138,8 @@ class SimNode:
     site: str = ""
     #: Its setting ``members`` with addresses, which takes effect at its next start. None: the founders.
     named: Configuration | None = None
+    #: What its engine learns of its processor and its reads, from its next start on.
+    load: Load = NO_LOAD
     #: Its next turn is to be computed anew: it has turned, or was asked something.
     touched: bool = True
     #: When it has something to do though nothing arrives, in the world's time.
@@ -311,6 +314,7 @@ class SimCluster:
                 events=lambda event: self._on_event(node, event),
                 cures=self.cures,
                 threads=node.store.cold,
+                load=node.load,
             )
         except HoldfastError as error:
             # What it needs to start is damaged.

@@ -33,6 +33,7 @@ class Follower:
         "damage",
         "decisive_index",
         "disconnected_at",
+        "flush_us",
         "has_replied",
         "hello",
         "hello_boot_id",
@@ -139,6 +140,8 @@ class Follower:
         self.applied_index = 0
         #: The peer has reported that it has no room for records.
         self.storage_low = False
+        #: The peer's usual flush at its last ack, in microseconds, or 0 if it is unknown.
+        self.flush_us = 0
         #: The peer has reported that none of its clients waits for new entries.
         self.unread = False
         #: The voters to which the peer had no link at its last ack.

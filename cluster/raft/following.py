@@ -23,6 +23,8 @@ class Following(RaftParts):
     def _on_append(
         self, follower: Follower, frame: PeerFrame, now: float, commands: Sequence[bytes] = ()
     ) -> None:
+        # A leader announces a rest as it hands over, so its successor hears that from a past term.
+        self.hear_rest(frame.append.rest_s, now)
         if not self.heed_leader(follower, frame, now):
             return
         self.snapshots.note_append(follower.node_id)
@@ -103,6 +105,8 @@ class Following(RaftParts):
             damage=self.damage,
             unread=self.settings.batch_interval > 0 and not self.host.has_readers(),
             unlinked=self.roster.unlinked(),
+            flush_us=self.flush_us,
+            rest_s=self.rest_s,
         )
         self.sender.hold(follower.node_id, reply, ack=verdict.success)
 

@@ -49,7 +49,9 @@ class Leading(RaftParts):
             self.answered(follower, reply.round, now)
             if reply.match_index > commit:
                 follower.decisive_index = reply.match_index
+        self.hear_rest(reply.rest_s, now)
         if reply.success:
+            follower.flush_us = reply.flush_us
             follower.reached_index, follower.unlinked = reply.applied_index, tuple(reply.unlinked)
             self._acked(follower, reply.match_index, now, counts=counts)
         else:

@@ -88,6 +88,8 @@ class Envelope:
         applied_index: int = 0,
         unlinked: Sequence[str] = (),
         damage: peer_pb2.Damage = peer_pb2.DAMAGE_UNSPECIFIED,
+        flush_us: int = 0,
+        rest_s: int = 0,
     ) -> PeerFrame:
         return PeerFrame(
             term=term,
@@ -106,6 +108,8 @@ class Envelope:
                 applied_index=applied_index,
                 unlinked=unlinked,
                 damage=damage,
+                flush_us=flush_us,
+                rest_s=rest_s,
             ),
         )
 

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
-from statistics import median
-
 from holdfast.cluster.results import QueueTimes
 
 #: ``Fastest`` keeps the minimum of the current and the previous period. A period lasts this many seconds.
@@ -36,16 +33,13 @@ class Fastest:
 class QueueClock:
     """Adds up waiting times; written by the engine's thread, read by any."""
 
-    __slots__ = ("_answer", "_entries", "_flush", "_waited_s", "flushes")
+    __slots__ = ("_answer", "_entries", "_flush", "_waited_s")
 
     def __init__(self) -> None:
         self._waited_s = 0.0
         self._entries = 0
         self._flush = Fastest()
         self._answer = Fastest()
-        #: The durations of the latest flushes. The initial zeros keep a few slow flushes at startup from
-        #: raising the median.
-        self.flushes = deque([0.0] * 15, maxlen=15)
 
     def appended(self, waited_s: float) -> None:
         """Record how long the oldest operation of a new entry waited."""
@@ -67,4 +61,4 @@ class QueueClock:
         self._flush.add(took_s, now)
 
     def read(self) -> QueueTimes:
-        return QueueTimes(self._waited_s, self._entries, self._flush.read(), median(self.flushes))
+        return QueueTimes(self._waited_s, self._entries, self._flush.read())

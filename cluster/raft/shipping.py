@@ -231,6 +231,7 @@ class Shipper:
             apart=apart,
         )
         frame.append.quorum_full = core.quorum_full
+        frame.append.rest_s = core.rest_s
         commands = [entry[0].data for entry in entries] if apart else ()
         return _Made(frame, commands, entries[-1][1], size + 32 * len(entries))
 
@@ -247,6 +248,7 @@ class Shipper:
             absent=self._absent,
             spared=core.leader_spared,
         )
+        frame.append.rest_s = core.rest_s
         if pause_ms:
             frame.append.pause_ms = pause_ms
         core.with_leaderships(follower, frame)

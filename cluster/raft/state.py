@@ -100,6 +100,11 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     leader_spared: tuple[str, ...] = ()
     #: This says whether this node has damage that no replica can repair.
     damage: Damage = DAMAGE_UNSPECIFIED
+    #: This node's usual flush in microseconds, or 0 while it is unknown.
+    flush_us: int = 0
+    #: Until this time, no leader hands over because of a slow disk. ``rest_s`` is what peers are told of it.
+    rest_until: float = float("-inf")
+    rest_s: int = 0
     #: The current round of heartbeats. Followers echo the number, which shows how recent a reply is.
     round: int = 1
     _leader_contact_at: float
@@ -169,6 +174,11 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def is_up(self, follower: Follower) -> bool:
         """Tell whether a peer has recently replied to this leader."""
         return follower.connected and follower.has_replied and not self.is_silent(follower)
+
+    def hear_rest(self, seconds: int, now: float) -> None:
+        """Join the rest that a peer reports, unless this node already rests; see ``slow_disk.py``."""
+        if seconds and now >= self.rest_until:
+            self.rest_until = now + seconds
 
     def skips_heartbeat(self, follower: Follower) -> bool:
         """Tell whether a heartbeat would only wait in memory, behind other frames for a slow standby."""

@@ -27,7 +27,14 @@ from holdfast.errors import HoldfastError, PermissionDeniedError, Unauthenticate
 from holdfast.operations import findings
 from holdfast.operations.archive import of_archive
 from holdfast.operations.data_files import of_hints
-from holdfast.operations.disks import Space, of_disk_speed, of_slow_leader, of_space, space_of
+from holdfast.operations.disks import (
+    Space,
+    of_disk_speed,
+    of_slow_followers,
+    of_slow_leader,
+    of_space,
+    space_of,
+)
 from holdfast.operations.doubled_routes import needs_topics, of_doubled
 from holdfast.operations.findings import Expiry, Finding
 from holdfast.operations.outboxes import of_outboxes
@@ -130,6 +137,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         *of_saturation(health, activity, is_silent=is_silent),
         *of_disk_speed(health, activity, now),
         *of_slow_leader(health),
+        *of_slow_followers(health),
         *islice(filter(None, map(_outage, diagnoses.values())), 2 * limit),
         *of_hints(health),
         *of_sites(health),

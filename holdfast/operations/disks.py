@@ -4,17 +4,22 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from holdfast import Activity, ClusterHealth
+from holdfast import Activity, ClusterHealth, ClusterInfo
+from holdfast.common.disk_speed import (
+    LONG_COMMIT_SECONDS,
+    SLOW_FLUSH_SECONDS,
+    STARVED_SHARE,
+    WAITING_READERS,
+    is_much_slower,
+)
 from holdfast.operations.findings import FULL_SHARE, Finding
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command
 from holdfast.text.sizes import human_bytes
 
-_SLOW_FLUSH_SECONDS = 0.05
-_SLOW_FLUSH_FACTOR = 5
 _SLOW_COMMIT_SECONDS = 0.5
-#: The scrub is one thread, so it cannot reach this mean number of waiting threads on any disk.
-_WAITING_READERS = 1.5
+#: Fewer long commits in ten minutes can be accidents, such as a snapshot of the volume.
+_LONG_COMMITS = 3
 #: Storing a log entry usually takes less than a millisecond of processor time for each megabyte.
 _SLOW_WRITE_SECONDS = 0.01
 #: The alert ``HoldfastStorageNearlyFull`` has the same limit.
@@ -80,18 +85,36 @@ def _disks(activity: Activity) -> dict[str, float]:
 def of_slow_leader(health: ClusterHealth) -> Iterator[Finding]:
     """Yield a finding if the leader's disk is much slower than that of a broker that could lead."""
     slow = 0.0 if health.leader is None else health.leader.flush_seconds
-    others = [it.info for it in health.brokers if it.role == "follower" and it.info and it.info.flush_seconds]
-    best = min(others, key=lambda info: info.flush_seconds, default=None)
-    if best is not None and slow >= max(_SLOW_FLUSH_SECONDS, _SLOW_FLUSH_FACTOR * best.flush_seconds):
+    best = min(_timed_followers(health), key=lambda info: info.flush_seconds, default=None)
+    if best is not None and is_much_slower(slow, best.flush_seconds):
         title = f"The leader {health.leader_id} has a slow disk: a flush takes {duration(slow, fine=True)}"
         advice = f"Let {best.node_id} lead, which needs {duration(best.flush_seconds, fine=True)}."
         yield Finding("slow_leader", "warn", title, advice, command=command("cluster lead", best.node_id))
 
 
+def of_slow_followers(health: ClusterHealth) -> Iterator[Finding]:
+    """Yield a finding for each follower whose disk is much slower than the leader's, as after a hand-over."""
+    fast = 0.0 if health.leader is None else health.leader.flush_seconds
+    for info in _timed_followers(health):
+        if is_much_slower(info.flush_seconds, fast):
+            flush = duration(info.flush_seconds, fine=True)
+            title = f"The follower {info.node_id} has a slow disk: a flush takes {flush}"
+            advice = (
+                f"The leader needs {duration(fast, fine=True)}. Publishes wait for the slow disk if another "
+                "broker fails. Move other work off that disk, or replace it."
+            )
+            yield Finding("slow_follower", "warn", title, advice)
+
+
+def _timed_followers(health: ClusterHealth) -> list[ClusterInfo]:
+    return [it.info for it in health.brokers if it.role == "follower" and it.info and it.info.flush_seconds]
+
+
 def of_disk_speed(health: ClusterHealth, activity: Activity, now: datetime) -> Iterator[Finding]:
-    """Yield the findings about slow reads and slow free lists, and about slow commits with their causes."""
-    reading = _readings_from(activity, "slow_reads", _WAITING_READERS)
+    """Yield the findings about what brokers wait for, and about slow commits with their causes."""
+    reading = _readings_from(activity, "slow_reads", WAITING_READERS)
     fragmented = _readings_from(activity, "slow_free_list", _SLOW_WRITE_SECONDS)
+    starved = _readings_from(activity, "processor_wait", STARVED_SHARE)
     flushes = {it.node_id: it.info.flush_seconds for it in health.brokers if it.info}
     for node, threads in reading.items():
         title = f"Broker {node} waits for reads from its disk, {threads:.1f} at a time"
@@ -110,8 +133,24 @@ def of_disk_speed(health: ClusterHealth, activity: Activity, now: datetime) -> I
             "directory, and start it again. Vacuum only one broker at a time."
         )
         yield Finding("slow_free_list", "warn", title, advice, command=command("vacuum", data_dir="DIR"))
+    for node, share in starved.items():
+        title = f"Broker {node} waits for a processor {share:.0%} of the time"
+        advice = (
+            "Remove its CPU limit, or move other programs off its cores. The speed of its disk is not judged "
+            "meanwhile."
+        )
+        yield Finding("processor_wait", "warn", title, advice)
+    # If most flushes are long, the median shows that. Without a processor, the times prove nothing.
+    stalling = {
+        node: count
+        for node, count in _readings_from(activity, "long_commits", _LONG_COMMITS).items()
+        if flushes.get(node, 0.0) < LONG_COMMIT_SECONDS and node not in starved
+    }
+    yield from _of_long_commits(activity, stalling)
     causes = {
-        "flushes (fsync) are slow": [node for node, it in flushes.items() if it >= _SLOW_FLUSH_SECONDS],
+        "processor time is short": list(starved),
+        "some commits are long": list(stalling),
+        "flushes (fsync) are slow": [node for node, it in flushes.items() if it >= SLOW_FLUSH_SECONDS],
         "reads queue up": list(reading),
         "the free list is slow": list(fragmented),
     }
@@ -122,6 +161,21 @@ def _readings_from(activity: Activity, name: str, limit: float) -> dict[str, flo
     return {
         node: value for node, kind, _, value in sorted(activity.readings) if kind == name and value >= limit
     }
+
+
+def _of_long_commits(activity: Activity, counts: dict[str, float]) -> Iterator[Finding]:
+    longest = _readings_from(activity, "longest_commit", 0.0)
+    for node, count in counts.items():
+        title = (
+            f"Broker {node} has waited long for its disk {count:.0f} times in ten minutes, "
+            f"up to {duration(longest[node], fine=True)}"
+        )
+        advice = (
+            "Most flushes are quicker, but the disk is too slow for the bursts in which the broker commits "
+            "its data file. Publishes wait meanwhile, and elections can follow. Give the disk more IOPS and "
+            "throughput, or move other work off it. This finding ends within ten minutes of the cure."
+        )
+        yield Finding("long_commits", "warn", title, advice)
 
 
 def _of_slow_commits(activity: Activity, now: datetime, causes: dict[str, list[str]]) -> Iterator[Finding]:

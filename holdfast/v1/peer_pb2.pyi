@@ -128,7 +128,7 @@ class LogEntry(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., command: _Optional[bytes] = ..., kind: _Optional[int] = ...) -> None: ...
 
 class AppendEntries(_message.Message):
-    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index", "quorum_full", "absent", "spared")
+    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index", "quorum_full", "absent", "spared", "rest_s")
     PREV_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREV_TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -139,6 +139,7 @@ class AppendEntries(_message.Message):
     QUORUM_FULL_FIELD_NUMBER: _ClassVar[int]
     ABSENT_FIELD_NUMBER: _ClassVar[int]
     SPARED_FIELD_NUMBER: _ClassVar[int]
+    REST_S_FIELD_NUMBER: _ClassVar[int]
     prev_index: int
     prev_term: int
     commit_index: int
@@ -149,10 +150,11 @@ class AppendEntries(_message.Message):
     quorum_full: bool
     absent: _containers.RepeatedScalarFieldContainer[str]
     spared: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ..., absent: _Optional[_Iterable[str]] = ..., spared: _Optional[_Iterable[str]] = ...) -> None: ...
+    rest_s: int
+    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ..., absent: _Optional[_Iterable[str]] = ..., spared: _Optional[_Iterable[str]] = ..., rest_s: _Optional[int] = ...) -> None: ...
 
 class AppendReply(_message.Message):
-    __slots__ = ("success", "match_index", "last_index", "round", "rejected_prev", "no_room", "storage_low", "uncounted", "joining", "unread", "applied_index", "unlinked", "damage")
+    __slots__ = ("success", "match_index", "last_index", "round", "rejected_prev", "no_room", "storage_low", "uncounted", "joining", "unread", "applied_index", "unlinked", "damage", "flush_us", "rest_s")
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     MATCH_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -166,6 +168,8 @@ class AppendReply(_message.Message):
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     UNLINKED_FIELD_NUMBER: _ClassVar[int]
     DAMAGE_FIELD_NUMBER: _ClassVar[int]
+    FLUSH_US_FIELD_NUMBER: _ClassVar[int]
+    REST_S_FIELD_NUMBER: _ClassVar[int]
     success: bool
     match_index: int
     last_index: int
@@ -179,7 +183,9 @@ class AppendReply(_message.Message):
     applied_index: int
     unlinked: _containers.RepeatedScalarFieldContainer[str]
     damage: Damage
-    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: bool = ..., storage_low: bool = ..., uncounted: bool = ..., joining: bool = ..., unread: bool = ..., applied_index: _Optional[int] = ..., unlinked: _Optional[_Iterable[str]] = ..., damage: _Optional[_Union[Damage, str]] = ...) -> None: ...
+    flush_us: int
+    rest_s: int
+    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: bool = ..., storage_low: bool = ..., uncounted: bool = ..., joining: bool = ..., unread: bool = ..., applied_index: _Optional[int] = ..., unlinked: _Optional[_Iterable[str]] = ..., damage: _Optional[_Union[Damage, str]] = ..., flush_us: _Optional[int] = ..., rest_s: _Optional[int] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("pre_vote", "term", "last_index", "last_term", "transfer")

@@ -25,7 +25,7 @@ import grpc
 from grpc_health.v1 import health_pb2_grpc
 
 from holdfast.cluster.engine import Engine
-from holdfast.cluster.ports import Clock, EventSink
+from holdfast.cluster.ports import Clock, EventSink, Load
 from holdfast.cluster.results import Progress, Role
 from holdfast.cluster.state.machine import ApplyError, StateMachine
 from holdfast.common.members import Address
@@ -55,7 +55,7 @@ from holdfast.rpc.process.founding import check_start, must_wait
 from holdfast.rpc.process.health import HealthReporter
 from holdfast.rpc.process.node_services import RULES, NodeServices
 from holdfast.rpc.process.scrubbing import Scrubbing
-from holdfast.rpc.process.watchdog import INTERVAL_S, Watchdog, WatchedThread
+from holdfast.rpc.process.watchdog import INTERVAL_S, Watchdog, WatchedThread, starved_seconds
 from holdfast.rpc.process.wiring import engine_settings
 from holdfast.rpc.runtime.loading import THREADS
 from holdfast.rpc.runtime.node import Node
@@ -344,6 +344,11 @@ class Broker:
                 sink=bridge,
                 watched=bridge.watched,
                 threads=self._engine_reads,
+                load=Load(
+                    computed_s=time.thread_time,
+                    starved_s=partial(starved_seconds, threading.current_thread()),
+                    read_s=lambda: store.waits.read_s,
+                ),
                 events=events,
             )
 

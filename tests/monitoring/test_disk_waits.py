@@ -64,6 +64,27 @@ async def test_slow_commits_name_their_cause(client, test, period, flush_s, caus
     assert found["slow_commits"].advice.startswith(f"The brokers report that {cause}. ")
 
 
+@pytest.mark.parametrize(
+    ("long_commits", "flush_s", "processor_wait", "kinds"),
+    [
+        (3, 0.002, 0.0, ["long_commits"]),
+        (2, 0.002, 0.0, []),
+        (99, 0.3, 0.0, []),
+        (3, 0.0, 0.8, ["processor_wait"]),
+        (0, 0.002, 0.1, []),
+    ],
+)
+async def test_rare_long_commits_are_blamed_on_the_disk_only_beside_a_free_processor(
+    client, test, long_commits, flush_s, processor_wait, kinds
+):
+    health = await client.cluster_health()
+    broker = replace(health.brokers[0], node_id="n1", info=replace(health.info, flush_seconds=flush_s))
+    values = {"long_commits": long_commits, "longest_commit": 0.7, "processor_wait": processor_wait}
+    activity = Activity(readings=tuple(("n1", name, "", value) for name, value in values.items()))
+    found = of_disk_speed(replace(health, brokers=(broker,)), activity, test.clock.now())
+    assert [each.kind for each in found] == kinds
+
+
 @pytest.mark.not_with_secure("has brokers of its own")
 async def test_a_broker_shows_its_waits_in_metrics_and_to_the_doctor(tmp_path, monkeypatch):
     async with Scene(tmp_path, monkeypatch, scraped=True) as scene:

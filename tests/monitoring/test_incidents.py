@@ -77,6 +77,7 @@ async def test_a_few_failures_among_successes_are_no_outage(world):
         (0.25, 0.002, "follower", 1),
         (0.25, 0.2, "follower", 0),
         (0.02, 0.001, "follower", 0),
+        (0.9, 0.06, "follower", 0),
         (0.25, 0, "follower", 0),
         (0.25, 0.002, "standby", 0),
     ],

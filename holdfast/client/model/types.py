@@ -592,7 +592,7 @@ class ClusterInfo:
     unfenced: tuple[str, ...] = ()
     #: The log index of the newest change of members. The change is final once ``commit_index`` reaches it.
     configuration_index: int = 0
-    #: The median duration of the broker's latest flushes to its disk, or 0 if it is not known.
+    #: The median time that the broker's latest flushes waited for its disk, or 0 if it is not known.
     flush_seconds: float = 0.0
     #: The id and peer address of each process refused in the last 15 s because another broker has its id.
     refused_copies: tuple[tuple[str, str], ...] = ()

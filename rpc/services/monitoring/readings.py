@@ -103,7 +103,11 @@ class Readings:
         node = self._node
         self.look()
         yield "disk_free", "", node.store.usage().disk_free
-        yield "damaged_rows", "", node.engine.status().damaged_rows
+        status = node.engine.status()
+        yield "damaged_rows", "", status.damaged_rows
+        yield "long_commits", "", status.disk.long_commits
+        yield "longest_commit", "", status.disk.longest_commit_s
+        yield "processor_wait", "", status.disk.starved_share
         yield "clock_ahead", "", (node.bridge.stamp_us() - self._clock.wall_us()) / 1e6
         yield from self._of_saturation()
         yield from self._of_counts()

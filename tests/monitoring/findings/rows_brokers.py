@@ -14,9 +14,10 @@ from msgspec import structs
 from holdfast import GroupDefinition
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import rpc_failure
+from holdfast.cluster.raft.disk_meter import DiskMeter
 from holdfast.cluster.raft.membership import newcomers, sites
 from holdfast.cluster.raft.repair import Repair
-from holdfast.cluster.results import QueueTimes
+from holdfast.cluster.results import DiskTimes
 from holdfast.cluster.state import totals
 from holdfast.cluster.state.limits import limits_of
 from holdfast.operations import findings
@@ -176,16 +177,50 @@ async def a_leader_that_keeps_changing(scene):
     forget_elections(scene)
 
 
+def measure(scene, node_id, times):
+    """Let one broker report these times of its disk, and the others quick flushes."""
+    scene.patch.setattr(DiskMeter, "sample", lambda *_: None)
+    for name, broker in scene.brokers.items():
+        broker.engine._disk.times = times if name == node_id else DiskTimes(flush_s=0.002)
+
+
 @row("slow_leader")
 async def a_leader_with_a_slow_disk(scene):
     bus = await scene.begin(3)
     slow = (await bus.status()).leader_id
-    slow_clock = scene.brokers[slow].engine._requests.queue_clock
-    scene.patch.setattr(
-        type(slow_clock), "read", lambda it: QueueTimes(usual_flush_s=0.25 if it is slow_clock else 0.002)
-    )
+    measure(scene, slow, DiskTimes(flush_s=0.25))
     yield
     assert (await bus.status()).leader_id != slow
+    await scene.doctor(lambda found: found.keys() == {"slow_follower"})
+    measure(scene, slow, DiskTimes(flush_s=0.002))
+
+
+@row("slow_follower")
+async def a_follower_with_a_slow_disk(scene):
+    await scene.begin(3)
+    slow = await scene.follower()
+    measure(scene, slow, DiskTimes(flush_s=0.25))
+    assert (yield).title == f"The follower {slow} has a slow disk: a flush takes 250ms"
+    measure(scene, slow, DiskTimes(flush_s=0.002))
+
+
+@row("long_commits")
+async def a_disk_that_stalls_three_times(scene):
+    await scene.begin()
+    for _ in range(3):
+        scene.brokers["n1"].engine._disk.write(partial(scene.skip, 0.7))
+    assert "3 times in ten minutes" in (yield).title
+    scene.skip(600)
+
+
+@row("processor_wait")
+async def a_broker_at_its_cpu_limit(scene):
+    scene.patch.setattr("holdfast.rpc.process.broker.starved_seconds", lambda _: starved_s)
+    starved_s = 0.0
+    await scene.begin()
+    starved_s = 45.0
+    assert (yield).title == "Broker n1 waits for a processor 75% of the time"
+    scene.skip(61)
 
 
 async def sample(scene, seconds=10):
