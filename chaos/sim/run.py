@@ -50,6 +50,7 @@ from holdfast.chaos.sim.scenarios.rollbacks import Rollbacks
 from holdfast.chaos.sim.scenarios.scenario import Scenario
 from holdfast.chaos.sim.scenarios.site_loss import SiteLoss
 from holdfast.chaos.sim.scenarios.site_switch import SiteSwitch
+from holdfast.chaos.sim.scenarios.slow_disks import SlowDisks
 from holdfast.chaos.sim.scenarios.slow_leader import SlowLeader
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.timeline import Timeline
@@ -97,6 +98,7 @@ _SCENARIOS: dict[str, type[Scenario]] = {
     "rollbacks": Rollbacks,
     "site_loss": SiteLoss,
     "site_switch": SiteSwitch,
+    "slow_disks": SlowDisks,
     "slow_leader": SlowLeader,
 }
 

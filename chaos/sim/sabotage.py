@@ -41,6 +41,7 @@ from holdfast.chaos.sim.bugs import (
     restore_bugs,
     rollback_bugs,
     route_bugs,
+    slow_disk_bugs,
     timer_bugs,
 )
 from holdfast.chaos.sim.bugs.planting import replaced, together
@@ -346,6 +347,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *copy_bugs.PLANTED,
                 *cold_bugs.PLANTED,
                 *patience_bugs.PLANTED,
+                *slow_disk_bugs.PLANTED,
             )
         ),
     )

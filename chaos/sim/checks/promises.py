@@ -57,6 +57,10 @@ PROMISES: dict[str, str] = {
     # With a slow leader.
     "job-repeated": "A healthy worker keeps its running jobs while the leader has not got round to it.",
     "dead-member-holds": "A dead worker's records move in time, and later only while the leader is behind.",
+    # With slow disks.
+    "slow-leader-stays": "A leader hands over if its disk alone is slow.",
+    "needless-hand-over": "A leader hands over only to a faster majority, and not soon after another did.",
+    "hand-over-loses-records": "After a slow leader's hand-over, a topic has each acknowledged record once.",
     # With an archive.
     "archive-unreadable": "The object of every committed chunk is in the store, and is intact.",
     "archive-stuck": "Records that are due are archived once the faults have ended.",

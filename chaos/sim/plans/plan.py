@@ -103,6 +103,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
     "copies": (),
     "cold_data": (),
     "slow_leader": (),
+    "slow_disks": (),
 }
 
 #: Clients draw more choices in each edition. A saved plan keeps its edition, and so repeats its run.
