@@ -3,6 +3,10 @@
 A topic's entry holds the position of the record with that idempotency key. Entries under the unused topic
 id 0 hold the results of transactions. A second table orders the entries by expiry. All times are stamped in
 the log, so every replica expires the same entries.
+
+Digests are random, so each entry lies in a page of its own. The entry of a timed key
+(``holdfast/common/timed_keys.py``) is therefore stored under a *timed digest*, which begins with the key's
+time. Such entries are written and deleted next to each other.
 """
 
 from __future__ import annotations
@@ -13,6 +17,7 @@ from itertools import islice
 
 import msgspec
 
+from holdfast.common.timed_keys import NO_TIME, TIME_BYTES
 from holdfast.storage.damage import inconsistent
 from holdfast.storage.port import Reader, Table, Writer
 
@@ -36,8 +41,26 @@ class IdempotencyEntry(msgspec.Struct, frozen=True, gc=False):
     offset: int
 
 
+def stored_digest(digest: bytes, key_time: bytes) -> bytes:
+    """Return the digest under which a new entry of a key is stored."""
+    return digest if key_time == NO_TIME else key_time + digest[TIME_BYTES:]
+
+
+def find(r: Reader, topic_id: int, digest: bytes, key_time: bytes, now_us: int) -> IdempotencyEntry | None:
+    """Return the entry of a key, or None if it is missing or has expired by ``now_us``.
+
+    Below feature level 11, timed keys were stored under their plain digests, so those are looked up too,
+    whatever the key's time says. That is cheap once a topic has only timed digests: they fill a narrow range,
+    so a plain digest leads to the page before or after that range.
+    """
+    entry = read(r, topic_id, stored_digest(digest, key_time), now_us)
+    if entry is None and key_time != NO_TIME:
+        return read(r, topic_id, digest, now_us)
+    return entry
+
+
 def read(r: Reader, topic_id: int, digest: bytes, now_us: int) -> IdempotencyEntry | None:
-    """Return the entry of a key, or None if it is missing or has expired by ``now_us``."""
+    """Return the entry under one digest, or None if it is missing or has expired by ``now_us``."""
     value = r.get(Table.MARKS, _KEY.pack(topic_id, digest))
     if value is None:
         return None

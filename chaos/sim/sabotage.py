@@ -264,6 +264,17 @@ def _keys_by_wall_clock() -> AbstractContextManager[None]:
     return together(replaced(StateMachine, "apply", apply), replaced(idempotency, "read", read))
 
 
+def _timed_digests_only() -> AbstractContextManager[None]:
+    """Timed keys are not looked up where they were stored before the feature level rose."""
+
+    def find(
+        r: Reader, topic_id: int, digest: bytes, key_time: bytes, now_us: int
+    ) -> idempotency.IdempotencyEntry | None:
+        return idempotency.read(r, topic_id, idempotency.stored_digest(digest, key_time), now_us)
+
+    return replaced(idempotency, "find", find)
+
+
 def _repair_forgets_keys() -> AbstractContextManager[None]:
     """What is left of a publish when its repeats are taken out loses its idempotency keys."""
     stock = keyed_publish.keep_records
@@ -314,6 +325,7 @@ _PLANTED = (
     Sabotage("checksums_off", "stored rows are believed", planted=_checksums_off),
     Sabotage("keys_by_wall_clock", "keys are forgotten by the node's clock", planted=_keys_by_wall_clock),
     Sabotage("repair_forgets_keys", "a mixed publish loses its new keys", planted=_repair_forgets_keys),
+    Sabotage("timed_digests_only", "an upgrade forgets the keys of outboxes", planted=_timed_digests_only),
 )
 
 #: Every planted bug by name.

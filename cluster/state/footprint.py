@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_positions import indexed_start, position_in, reading_rules, topics_of
-from holdfast.cluster.state.idempotency import purged_beside
+from holdfast.cluster.state.idempotency import keys_in, purged_beside
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import HoldfastError
 from holdfast.storage import (
@@ -78,6 +78,7 @@ class Footprint:
     def __init__(self, r: Reader, heads: list[bytes], now_us: int) -> None:
         self._now_us = now_us
         self._keys: list[bytes] = []
+        self._timed_keys: list[bytes] = []
         self._names: list[tuple[int, str]] = []
         self._expiring = 0
         self._others: list[log_pb2.Op] = []
@@ -128,6 +129,9 @@ class Footprint:
 
     def _add_append(self, op: log_pb2.AppendOp) -> None:
         self._add_keys(op.topic_id, b"".join([batch.marks for batch in op.batches]))
+        if op.mark_times:
+            timed = [idempotency.stored_digest(digest, time) for *_, digest, time in keys_in(op)]
+            self._timed_keys += idempotency.keys_of(op.topic_id, b"".join(timed))
 
     def _add_keys(self, topic_id: int, digests: bytes) -> None:
         if digests:
@@ -137,6 +141,7 @@ class Footprint:
     def _rows(self, r: Reader) -> _Rows:
         if self.has_keys:
             yield Table.MARKS, self._keys
+            yield Table.MARKS, self._timed_keys
         if self.expires_keys:
             yield Table.MARKS, idempotency.expired_keys(r, self._now_us, self._expiring)
         if len(self._names) >= _FEW:

@@ -5,7 +5,8 @@ append's digests are looked up before anything is written; if one of them is
 known, nothing is stored, and the result tells where each known one lies: the
 service takes those out and proposes the rest (``rpc/services/publish/keyed_publish.py``).
 
-Times are stamped times, so all replicas know and forget the same.
+Times are stamped times, so all replicas know and forget the same. A timed key also comes with the time that
+it contains, which says only where its entry is stored (``storage/idempotency.py``).
 """
 
 from __future__ import annotations
@@ -16,13 +17,15 @@ from itertools import islice
 
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.limits import UPGRADE_REMEDY
-from holdfast.common.feature_levels import WIDE_LIMITS
+from holdfast.common.feature_levels import TIMED_KEYS, WIDE_LIMITS
+from holdfast.common.timed_keys import NO_TIME, TIME_BYTES
 from holdfast.errors import (
     DuplicateKeysError,
     FailedPreconditionError,
     InvalidArgumentError,
     MalformedBatchError,
     OverloadedError,
+    UnavailableError,
 )
 from holdfast.storage import cursors, idempotency, topics
 from holdfast.storage.idempotency import DIGEST_BYTES, NO_DIGEST, IdempotencyEntry
@@ -60,7 +63,8 @@ def check_idempotency_keys(context: EntryContext, topic: TopicRow, op: log_pb2.A
         RepeatedKeysError: a key is known.
         FailedPreconditionError: the topic takes no keys.
         InvalidArgumentError: a producer's append has keys.
-        MalformedBatchError: not one digest per record.
+        MalformedBatchError: not one digest per record, or not one time per digest.
+        UnavailableError: an older release has prepared the append.
         OverloadedError: as many keys are remembered as there may be.
     """
     if op.producer_id:
@@ -70,21 +74,23 @@ def check_idempotency_keys(context: EntryContext, topic: TopicRow, op: log_pb2.A
         )
     if not topic.idempotency_ttl_ms:
         raise takes_no_keys(topic.name)
+    if context.level >= TIMED_KEYS.level and not op.HasField("mark_times"):
+        # Such an append was on its way while the level rose. Its twin may be stored by now under a timed
+        # digest, which cannot be found without the time. The client's retry is prepared anew.
+        raise UnavailableError("a broker of an older release has prepared these records; retry")
     w, now_us, topic_id = context.w, context.time_us, topic.id
     first: dict[bytes, int] = {}
     repeats: list[log_pb2.MarkedRecord] = []
-    for number, batch in enumerate(op.batches):
-        for index, digest in _digests(batch):
-            partition, offset = first.get(digest, -1), NOT_STORED_YET
-            if partition < 0:
-                first[digest] = batch.partition
-                entry = idempotency.read(w, topic_id, digest, now_us)
-                if entry is None:
-                    continue
-                partition, offset = entry.partition, entry.offset
-            repeats.append(
-                log_pb2.MarkedRecord(batch=number, index=index, partition=partition, offset=offset)
-            )
+    partitions = [batch.partition for batch in op.batches]
+    for number, index, digest, key_time in keys_in(op):
+        partition, offset = first.get(digest, -1), NOT_STORED_YET
+        if partition < 0:
+            first[digest] = partitions[number]
+            entry = idempotency.find(w, topic_id, digest, key_time, now_us)
+            if entry is None:
+                continue
+            partition, offset = entry.partition, entry.offset
+        repeats.append(log_pb2.MarkedRecord(batch=number, index=index, partition=partition, offset=offset))
     if repeats:
         raise RepeatedKeysError(repeats)
     check_room(context, topic_id, len(first))
@@ -126,11 +132,12 @@ def store_idempotency_entries(
     """Store the position of each record with an idempotency key. ``acks`` has one item per batch."""
     w, topic_id = context.w, topic.id
     expires_us = context.time_us + topic.idempotency_ttl_ms * 1000
-    new = [
-        (digest, IdempotencyEntry(expires_us, batch.partition, ack.base_offset + index))
-        for batch, ack in zip(op.batches, acks, strict=True)
-        for index, digest in _digests(batch)
-    ]
+    starts = [(ack.partition, ack.base_offset) for ack in acks]
+    new = []
+    for number, index, digest, key_time in keys_in(op):
+        partition, base_offset = starts[number]
+        entry = IdempotencyEntry(expires_us, partition, base_offset + index)
+        new.append((idempotency.stored_digest(digest, key_time), entry))
     make_room(context, len(new))
     added = sum([idempotency.write(w, topic_id, digest, entry) for digest, entry in new])
     cursors.add_idempotency_entries(w, topic_id, added)
@@ -184,16 +191,21 @@ def _forget(context: EntryContext, limit: int) -> None:
         cursors.add_idempotency_entries(context.w, topic_id, -count)
 
 
-def _digests(batch: log_pb2.AppendBatch) -> Iterator[tuple[int, bytes]]:
-    """Yield the index and the digest of each record that has an idempotency key.
+def keys_in(op: log_pb2.AppendOp) -> Iterator[tuple[int, int, bytes, bytes]]:
+    """Yield the batch's number, the record's index, the digest and the time of each idempotency key.
 
     Raises:
-        MalformedBatchError: not one digest per record.
+        MalformedBatchError: not one digest per record, or not one time per digest.
     """
-    packed = batch.marks
-    if packed and len(packed) != DIGEST_BYTES * batch.count:
-        raise MalformedBatchError(f"{len(packed)} bytes of digests for {batch.count} records")
-    for index, at in enumerate(range(0, len(packed), DIGEST_BYTES)):
-        digest = packed[at : at + DIGEST_BYTES]
-        if digest != NO_DIGEST:
-            yield index, digest
+    times, time_at = op.mark_times, 0
+    if times and len(times) * DIGEST_BYTES != TIME_BYTES * sum([len(batch.marks) for batch in op.batches]):
+        raise MalformedBatchError(f"{len(times)} bytes of times do not match the digests")
+    for number, batch in enumerate(op.batches):
+        packed = batch.marks
+        if packed and len(packed) != DIGEST_BYTES * batch.count:
+            raise MalformedBatchError(f"{len(packed)} bytes of digests for {batch.count} records")
+        for index, at in enumerate(range(0, len(packed), DIGEST_BYTES)):
+            digest = packed[at : at + DIGEST_BYTES]
+            if digest != NO_DIGEST:
+                yield number, index, digest, times[time_at : time_at + TIME_BYTES] or NO_TIME
+            time_at += TIME_BYTES

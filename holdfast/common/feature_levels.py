@@ -139,3 +139,6 @@ PIECES = Feature(10, "storing a large log entry in pieces needs")
 GROUP_PAUSES = Feature(10, "pausing a group needs")
 #: An older follower would not ask the leader to dismiss such a caller, and so fail to delete its group.
 LATE_CALLERS = Feature(10, "waiting for the late acks of a caller needs")
+
+#: The idempotency keys of outboxes are stored in the order of their time.
+TIMED_KEYS = Feature(11, "storing keys in the order of their time needs")

@@ -136,7 +136,7 @@ def test_invalid_keyed_appends_are_refused() -> None:
         {"field": "idempotency_keys"},
     )
     for size in (15, 17, 32):
-        op = log_pb2.AppendOp(topic_id=topic_id)
+        op = log_pb2.AppendOp(topic_id=topic_id, mark_times=b"")
         op.batches.add(partition=0, count=1, length=1, marks=b"k" * size)
         assert replica.refused(encode_op(log_pb2.Op(append=op), [b"x"]))[0] == "MALFORMED_BATCH"
     assert replica.refused(keyed(topic_id, (0, "a"), (5, "b")))[0] == "UNKNOWN_PARTITION"

@@ -225,6 +225,8 @@ class RandomLog:
                     bytes(16) if rng.random() < 0.2 else bytes(15) + bytes((rng.randint(1, 40),))
                     for _ in range(count)
                 )
+                # The keys with odd numbers are timed.
+                op.mark_times += b"".join(bytes(3) + bytes((n % 2 * n,)) for n in batch.marks[15::16])
             blobs.append(blob)
         return blobs
 

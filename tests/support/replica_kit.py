@@ -155,7 +155,7 @@ def digest(key: str) -> bytes:
 
 def keyed(topic_id: int, *batches: tuple[int, str], producer: int = 0, fill: bytes = b"v") -> bytes:
     """An AppendOp of records with idempotency keys, a letter each: ``keyed(1, (0, "ab-"))``."""
-    op = log_pb2.AppendOp(topic_id=topic_id, producer_id=producer)
+    op = log_pb2.AppendOp(topic_id=topic_id, producer_id=producer, mark_times=b"")
     blobs = []
     for partition, keys in batches:
         blob = encode_batch([fill] * len(keys))

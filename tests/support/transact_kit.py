@@ -45,7 +45,7 @@ def transaction(
     op = log_pb2.TransactOp(transaction_id=number.to_bytes(16, "big"), keep_ms=keep_ms)
     blobs = []
     for topic_id, batches in appends:
-        append = op.appends.add(topic_id=topic_id)
+        append = op.appends.add(topic_id=topic_id, mark_times=b"" if digests else None)
         for partition, values in batches.items():
             blob = encode_batch(values)
             found = [(digests or {}).get(value, bytes(16)) for value in values]

@@ -18,8 +18,10 @@ from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, LATEST, mark_store
 from holdfast.cluster.state import backlog_limits
 from holdfast.cluster.state.machine import StateMachine
+from holdfast.common.timed_keys import time_of, timed_key
 from holdfast.records import encode_batch
 from holdfast.rpc.peer.framing import encode_frame
+from holdfast.rpc.services.publish.keyed_publish import digest_of
 from holdfast.storage import (
     access,
     acks,
@@ -136,6 +138,8 @@ def history(level: int) -> MemoryStore:
         references.write(writer, 3, references.read(writer, 3)._replace(size=4_000))
         cursors.set_measured_below(writer, 3)
         _archive(writer)
+    if level >= 11:
+        _timed_key(writer)
     journal.append(writer, 5, 3, journal.EntryKind.NO_OP, b"")
     journal.trim_to(writer, 3, 3, 100)
     store.commit()
@@ -202,6 +206,13 @@ def _archive(writer: Writer) -> None:
         writer, archive.ObjectRow(archive.take_number(writer), 9, b"history", START_US, size=90)
     )
     archive.put_chunk(writer, ChunkRow(9, 0, 10, 30, 1, 20, 70, b"c" * 16, *range(2, 13), b"d" * 16))
+
+
+def _timed_key(writer: Writer) -> None:
+    key = timed_key(START_US // 1_000_000, b"u" * 16)
+    digest = idempotency.stored_digest(digest_of(1, key), time_of(key))
+    idempotency.write(writer, 1, digest, idempotency.IdempotencyEntry(START_US + 60, 0, 1))
+    cursors.add_idempotency_entries(writer, 1, 1)
 
 
 def _backlog(writer: Writer) -> None:

@@ -10,6 +10,7 @@ from unittest.mock import patch
 import holdfast
 from holdfast import GroupDefinition, Nack, Retry
 from holdfast.cluster.commands import encode_entry, encode_op
+from holdfast.common.timed_keys import timed_key
 from holdfast.errors import FailedPreconditionError
 from holdfast.testing import TestBus
 from holdfast.testing.broker import LocalBroker
@@ -35,6 +36,8 @@ async def record_log(level):
                 await bus.create_topic(name, partitions=2, idempotency_ttl_ms=60_000)
             for number in range(20):
                 await bus.publish("a", {"n": number}, f"k{number % 5}", idempotency_key=f"i{number}")
+            for number in (1, 2, 1):
+                await bus.publish("a", {"n": number}, idempotency_key=timed_key(number, b"outbox"))
             for step in _STEPS:
                 # A step ends at its first call that the level lacks, so each begins with its oldest feature.
                 with suppress(FailedPreconditionError):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import zlib
 from collections import deque
 from functools import partial
 
@@ -15,6 +16,7 @@ from holdfast.client.client import Client
 from holdfast.client.model.types import Ack
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.failures import is_uncertain
+from holdfast.common.timed_keys import timed_key
 from holdfast.errors import HoldfastError
 
 _TOPIC = "keyed"
@@ -32,11 +34,20 @@ class KeyedTopic:
     Attributes:
         window_ms: for how long the topic knows a key. Short ones are over within a run, and before a
             client has given up.
+        has_timed_keys: most keys are sent as an outbox makes them.
     """
 
-    def __init__(self, rng: random.Random) -> None:
+    def __init__(self, rng: random.Random, *, has_timed_keys: bool) -> None:
+        self.has_timed_keys = has_timed_keys
         self.window_ms = rng.choice((1_000, 2_000, 4_000, 60_000))
         self.recent: deque[str] = deque(maxlen=_RECENT)
+
+    def as_sent(self, key: str) -> bytes:
+        """Return the bytes that stand for a key of the history. A timed key's clock is arbitrarily wrong."""
+        drawn = zlib.crc32(key.encode())
+        if self.has_timed_keys and drawn % 4:
+            return timed_key(drawn, key.encode())
+        return key.encode()
 
 
 class KeyedPublisher(Actor):
@@ -122,7 +133,7 @@ class KeyedPublisher(Actor):
                 note.value.encode(),
                 key=f"k{rng.randrange(4)}" if rng.random() < 0.7 else None,
                 timeout=rng.choice([None, None, None, 0.5, 3.0]),
-                idempotency_key=note.idempotency_key,
+                idempotency_key=self._topic.as_sent(note.idempotency_key),
             )
         except HoldfastError as error:
             self._end(note, error)

@@ -35,7 +35,13 @@ from holdfast.chaos.sim.clients.transactors import Booking, Transactor
 from holdfast.chaos.sim.clients.tuners import Tuner
 from holdfast.chaos.sim.clients.withdrawers import Rejecter, Withdrawer
 from holdfast.chaos.sim.clients.workers import Fleeting, Work, Worker
-from holdfast.chaos.sim.plans.plan import FIRST_EDITION, GUEST_LEVELS, LEASES_EDITION, Plan
+from holdfast.chaos.sim.plans.plan import (
+    FIRST_EDITION,
+    GUEST_LEVELS,
+    LEASES_EDITION,
+    TIMED_KEYS_EDITION,
+    Plan,
+)
 from holdfast.chaos.sim.services import Front
 from holdfast.cluster.levels import FIRST, LATEST
 
@@ -63,8 +69,8 @@ _WORKS: dict[
 }
 
 
-def _keyed_publishers(front: Front, history: History, _: Plan) -> list[Actor]:
-    topic = KeyedTopic(front.cluster.world.stream("keyed"))
+def _keyed_publishers(front: Front, history: History, plan: Plan) -> list[Actor]:
+    topic = KeyedTopic(front.cluster.world.stream("keyed"), has_timed_keys=plan.edition >= TIMED_KEYS_EDITION)
     return [KeyedPublisher(front, history, name, topic) for name in ("k1", "k2")]
 
 

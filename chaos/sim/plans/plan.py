@@ -107,7 +107,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
 }
 
 #: Clients draw more choices in each edition. A saved plan keeps its edition, and so repeats its run.
-FIRST_EDITION, LEASES_EDITION, LATEST_EDITION = 1, 3, 3
+FIRST_EDITION, LEASES_EDITION, TIMED_KEYS_EDITION, LATEST_EDITION = 1, 3, 4, 4
 
 #: No run is longer, seconds.
 LONGEST = 300.0

@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.group.reports.stuck import member_name
 from holdfast.cluster.names import check_name, is_hidden
 from holdfast.cluster.routing.trail import RouteTrail
 from holdfast.cluster.state.route_view import StoredRoute, scan_routes
+from holdfast.common.timed_keys import time_of
 from holdfast.conditions.budget import Evaluator
 from holdfast.errors import HoldfastError, OffsetOutOfRangeError, UnavailableError
 from holdfast.headers import route_origin
@@ -108,9 +109,9 @@ class FindRecordService(Service):
         topic = topics.find(reader, request.topic)
         if topic is None:
             raise unknown_topic(request.topic)
-        if request.idempotency_key:
-            digest = digest_of(topic.id, request.idempotency_key)
-            entry = idempotency.read(reader, topic.id, digest, self._bridge.stamp_us())
+        if key := request.idempotency_key:
+            digest = digest_of(topic.id, key)
+            entry = idempotency.find(reader, topic.id, digest, time_of(key), self._bridge.stamp_us())
             if entry is None:
                 why = "remembers no record of this key" if topic.idempotency_ttl_ms else "takes no such keys"
                 raise invalid("idempotency_key", f"{request.topic} {why}")

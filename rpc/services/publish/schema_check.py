@@ -8,6 +8,7 @@ from typing import NamedTuple
 from holdfast.cluster.state.schemas import schema_changed
 from holdfast.cluster.state.sequences import check_sequence
 from holdfast.cluster.topic_schema import STEPS_PER_WORK, TopicSchema
+from holdfast.common.timed_keys import time_of
 from holdfast.conditions.budget import TURN_WORK
 from holdfast.errors import HoldfastError, RecordTooLargeError, SchemaError
 from holdfast.records import decode_batch
@@ -155,7 +156,7 @@ class SchemaCheck:
                 )
             if batch.idempotency_keys and (key := batch.idempotency_keys[position]):
                 digest = digest_of(topic_id, key)
-                if idempotency.read(reader, topic_id, digest, node.bridge.stamp_us()) is not None:
+                if idempotency.find(reader, topic_id, digest, time_of(key), node.bridge.stamp_us()):
                     self._invalid_repeats.add(digest)
                     return True
         return False

@@ -377,7 +377,7 @@ def _recall(
 ) -> bus_pb2.TransactResponse:
     # Pass time 0 so that expired entries are found too, because expiry matters only for new records.
     return transaction.recalled(
-        result, lambda topic_id, digest: idempotency.read(reader, topic_id, digest, 0)
+        result, lambda topic_id, digest, key_time: idempotency.find(reader, topic_id, digest, key_time, 0)
     )
 
 

@@ -19,8 +19,8 @@ from holdfast.v1 import bus_pb2, log_pb2
 #: A repeated call gets the first call's answer for this many milliseconds, which outlasts a client's retries.
 KEEP_MS = 60_000
 
-#: This function finds the stored record of an idempotency key, by topic id and digest.
-Find = Callable[[int, bytes], IdempotencyEntry | None]
+#: This function finds the stored record of an idempotency key, by topic id, digest and the key's time.
+Find = Callable[[int, bytes, bytes], IdempotencyEntry | None]
 
 
 def check_request(request: bus_pb2.TransactRequest, limits: StateLimits) -> None:
@@ -239,7 +239,7 @@ def _place_again(
     repeats = []
     for number, part in enumerate(keyed.parts):
         for index, digest in enumerate(part.digests):
-            entry = find(topic_id, digest) if digest != NO_DIGEST else None
+            entry = find(topic_id, digest, keyed.key_time(digest)) if digest != NO_DIGEST else None
             if entry is not None and entry.offset not in stored.get(entry.partition, ()):
                 repeats.append(
                     log_pb2.MarkedRecord(

@@ -48,7 +48,7 @@ WANTED: dict[str, set[str]] = {
     "offsets go back": {"offsets_go_back"},
     "records are skipped": {"skip_at_start"},
     "an acknowledgement is overlooked": {"late_committer"},
-    "idempotency keys are forgotten": {"keys_by_wall_clock", "repair_forgets_keys"},
+    "idempotency keys are forgotten": {"keys_by_wall_clock", "repair_forgets_keys", "timed_digests_only"},
     "what a group knows is not in the log": {"acks_in_memory", "attempts_in_memory", "due_in_memory"},
     "what is one step is two": {"dead_apart", "once_after_delivery"},
     "nodes hold different rows of groups": {"snapshot_without_retries", "jitter_by_chance"},
