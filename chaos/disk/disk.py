@@ -93,6 +93,10 @@ class Disk:
     ) -> None:
         self.close()
 
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
     def cut(self, seed: int) -> Cut:
         """The power fails: what was not fsynced is gone, but for a part drawn by ``seed``; all I/O fails."""
         return Cut(**self._order(do="cut", seed=seed))
@@ -104,6 +108,10 @@ class Disk:
     def slow(self, seconds: float) -> None:
         """Every fsync takes so long from now on; 0: not any more."""
         self._order(do="slow", seconds=seconds)
+
+    def throttle(self, iops: float, bytes_per_s: float) -> None:
+        """Limit the writes that flushes cause, and count them anew; see ``volume.py``."""
+        self._order(do="throttle", iops=iops, bytes_per_s=bytes_per_s)
 
     def fail_fsync(self, on: bool = True) -> None:
         """Every fsync fails with EIO, and the pages it was for stay undurable."""
@@ -118,7 +126,10 @@ class Disk:
         return used
 
     def state(self) -> dict[str, Any]:
-        """``used_bytes``, ``unsynced_pages``, ``flushes`` so far, ``dead``."""
+        """Return ``used_bytes``, ``unsynced_pages``, ``flushes``, ``dead``, and the counts of ``Volume``.
+
+        Those are ``write_requests`` and ``longest_wait``.
+        """
         state: dict[str, Any] = self._order(do="state")
         return state
 

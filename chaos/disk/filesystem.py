@@ -18,6 +18,7 @@ from random import Random
 from holdfast.chaos.disk import wire
 from holdfast.chaos.disk.content import PAGE, Content
 from holdfast.chaos.disk.tree import Node
+from holdfast.chaos.disk.volume import Volume
 from holdfast.chaos.disk.wire import Op
 
 _ROOT = 1
@@ -67,6 +68,8 @@ class FileSystem:
     def __init__(self, backing: Path) -> None:
         self._backing = backing
         self.faults = Faults()
+        #: The limits for writes belong to the disk, so they outlast a power cut.
+        self.volume = Volume()
         self.flushes = 0
         self._count = _ROOT
         self.root = Node(_ROOT, stat.S_IFDIR | 0o755)
@@ -239,7 +242,8 @@ class FileSystem:
             content.end_flush(flush)
             return answer
 
-        return Later(self.faults.delay, finish) if self.faults.delay else finish()
+        delay = self.faults.delay + self.volume.write(flush.older, time.monotonic())
+        return Later(delay, finish) if delay else finish()
 
     def _fsyncdir(self, node: Node, _: memoryview) -> Answer:
         steps = node.steps

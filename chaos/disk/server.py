@@ -23,6 +23,7 @@ from typing import Any
 
 from holdfast.chaos.disk import wire
 from holdfast.chaos.disk.filesystem import FileSystem, Later, Refused
+from holdfast.chaos.disk.volume import Volume
 from holdfast.chaos.disk.wire import Op
 
 _GONE = (errno.ENODEV, errno.ENOENT, errno.EINTR, errno.EAGAIN)
@@ -156,6 +157,8 @@ class Server:
                 return cut
             case "slow":
                 files.faults.delay = order["seconds"]
+            case "throttle":
+                files.volume = Volume(order["iops"], order["bytes_per_s"])
             case "failing":
                 files.faults.failing = order["on"]
             case "capacity":
@@ -169,6 +172,8 @@ class Server:
                     "used_bytes": files.used_bytes(),
                     "unsynced_pages": files.unsynced_pages(),
                     "flushes": files.flushes,
+                    "write_requests": files.volume.requests,
+                    "longest_wait": files.volume.longest_wait,
                     "dead": files.faults.dead,
                 }
             case unknown:

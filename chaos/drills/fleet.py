@@ -6,12 +6,12 @@ import os
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from holdfast.chaos import released
+from holdfast.chaos import disk, released
 from holdfast.chaos.checker.history import Violation
 from holdfast.chaos.drills.curves import Curve
 from holdfast.chaos.drills.load import LoadPlan
@@ -19,10 +19,12 @@ from holdfast.chaos.drills.processors import ProcessorClock
 from holdfast.chaos.drills.scene import Drill, Scene, Target
 from holdfast.chaos.drills.target import LocalTarget
 from holdfast.chaos.drills.variables import read_number, read_steps
+from holdfast.chaos.drills.volumes import move_to_volumes
 from holdfast.chaos.fleet.capacity import Trial, find_capacity, try_rate
 from holdfast.chaos.fleet.control import Fleet, running_fleet
 from holdfast.chaos.fleet.judge import LAG_SECONDS, judge, judge_elections, repeats
 from holdfast.chaos.fleet.ledger import Ledger
+from holdfast.chaos.fleet.old_keys import count_forgotten, store_keys
 from holdfast.chaos.fleet.on_holdfast import create_topics
 from holdfast.chaos.fleet.shape import Shape
 from holdfast.cluster.levels import LATEST
@@ -108,6 +110,7 @@ class FleetDrill(Drill):
             publishers=number("DRILL_PUBLISHERS", usual.publishers, 1),
         )
         self._rate = number("DRILL_RATE", 0, 0)
+        self._iops, self._keys = number("DRILL_IOPS", 0, 0), number("DRILL_KEYS", 0, 0)
         self._steps = read_steps(os.environ, STEPS)
         #: The start and the end of each step so far, by the monotonic clock.
         self._periods: dict[str, tuple[float, float]] = {}
@@ -117,24 +120,30 @@ class FleetDrill(Drill):
             self._brokers_of, self._clients_of = _release("DRILL_BROKERS_OF"), _release("DRILL_CLIENTS_OF")
         except released.MissingReleaseError as error:
             return str(error)
-        return super().unable(target)
+        return super().unable(target) or (disk.missing() if self._iops else "") or ""
 
     @asynccontextmanager
     async def around(self, target: Target) -> AsyncIterator[None]:
         assert isinstance(target, LocalTarget)
         for node in target.nodes:
             target.broker(node).release = self._brokers_of
-        yield
+        # The volumes stay mounted until the brokers have ended.
+        with ExitStack() as self._mounted:
+            yield
 
     async def run(self, scene: Scene) -> None:
         target, shape = scene.target, self._shape
         if self._brokers_of is None:
             await scene.until_level(LATEST)
-        await create_topics(await scene.load.connect(), shape)
+        bus = await scene.load.connect()
+        await create_topics(bus, shape)
+        # The keys come first, because the machine's own disk takes them far sooner than a volume.
+        old_keys = await store_keys(bus, shape, self._keys, scene.say) if self._keys else {}
+        volumes = await move_to_volumes(scene, self._iops, self._mounted) if self._iops else []
         endpoints, seed = list(target.endpoints.values()), scene.load.seed
-        clock = ProcessorClock()
+        clock = ProcessorClock([*map(target.pid, target.nodes), *(each.pid for each in volumes)])
         async with running_fleet(
-            shape, endpoints, scene.directory, seed=seed, release=self._clients_of
+            shape, endpoints, scene.directory, seed=seed, release=self._clients_of, has_keys=bool(self._keys)
         ) as fleet:
             scene.say(f"the fleet runs: {shape}")
             scene.facts["rate"] = rate = self._rate or round(await _measure_capacity(scene, fleet) / 2)
@@ -146,8 +155,18 @@ class FleetDrill(Drill):
                 except DeadlineExceededError as error:  # The judge then names the events that are left.
                     scene.require(False, "fleet-recovers", str(error))
             self._report(scene, fleet.ledger)
-            others = clock.others([*fleet.pids, *filter(None, map(target.pid, target.nodes))])
+            brokers = filter(None, map(target.pid, target.nodes))
+            others = clock.others([*fleet.pids, *brokers, *(each.pid for each in volumes)])
             scene.facts["others_cpu"] = f"{others:.0%}"
+        if old_keys:
+            forgotten = await count_forgotten(bus, old_keys)
+            scene.require(
+                not forgotten, "old-keys-stay", f"{forgotten} topics have forgotten their oldest key"
+            )
+            scene.facts["old_keys"] = self._keys
+        if states := [each.state() for each in volumes]:
+            scene.facts["write_requests"] = max(each["write_requests"] for each in states)
+            scene.facts["volume_wait_ms"] = round(1e3 * max(each["longest_wait"] for each in states))
 
     async def _go_through_steps(self, scene: Scene, fleet: Fleet, rate: float) -> None:
         scene.say(f"{rate} events a second from now on")

@@ -148,6 +148,7 @@ async def running_fleet(
     seed: int = 0,
     clients: str = "holdfast.chaos.fleet.on_holdfast",
     release: Path | None = None,
+    has_keys: bool = False,
 ) -> AsyncIterator[Fleet]:
     """Run a fleet on existing topics, and kill its processes when the block ends.
 
@@ -155,6 +156,7 @@ async def running_fleet(
         directory: gets the outboxes, and the clients' log.
         clients: the module that implements the workers and publishers.
         release: the tree of a release whose client they use, instead of this checkout's.
+        has_keys: see ``Plan``.
     """
     count = max(math.ceil(shape.members / _MEMBERS_OF_PROCESS), (os.cpu_count() or 1) // 2)
     command = [sys.executable, "-P", str(Path(__file__).with_name("launcher.py")), clients]
@@ -165,7 +167,7 @@ async def running_fleet(
     try:
         with log.open("ab") as errors:
             for number in range(count):
-                plan = Plan(shape, list(endpoints), str(directory), seed, number, count)
+                plan = Plan(shape, list(endpoints), str(directory), seed, number, count, has_keys)
                 process = await asyncio.create_subprocess_exec(
                     *command,
                     msgspec.json.encode(plan),

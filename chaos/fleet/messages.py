@@ -15,7 +15,11 @@ ORDER_SECONDS = 120.0
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """Tells a process its part: each worker and publisher whose number leaves the remainder ``number``."""
+    """Tells a process its part: each worker and publisher whose number leaves the remainder ``number``.
+
+    Attributes:
+        has_keys: all events carry idempotency keys, not only those that pass through an outbox.
+    """
 
     shape: Shape
     endpoints: list[str]
@@ -23,6 +27,7 @@ class Plan(msgspec.Struct, frozen=True):
     seed: int
     number: int
     processes: int
+    has_keys: bool = False
 
 
 class _Message(msgspec.Struct, frozen=True, tag=True, array_like=True):

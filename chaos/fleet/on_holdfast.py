@@ -16,6 +16,13 @@ from holdfast.chaos.fleet.shape import PARTITIONS, Group, Shape, has_outbox
 from holdfast.outbox import Relay, SqliteOutbox
 
 _RETRY = holdfast.Retry(initial=host.RETRY_SECONDS)
+_OUTBOX = SqliteOutbox()
+
+
+def outbox_key() -> bytes:
+    """Return a new idempotency key, as an outbox of the running release makes it."""
+    key: bytes = _OUTBOX.row("events", b"", None, None, None, None)["token"]
+    return key
 
 
 async def create_topics(bus: holdfast.Client, shape: Shape) -> None:
@@ -56,6 +63,7 @@ class Publisher:
 
     def __init__(self, plan: Plan, number: int) -> None:
         self._bus = holdfast.connect(plan.endpoints, name=f"p{number}")
+        self._has_keys = plan.has_keys
 
     async def connect(self) -> None:
         await self._bus.start()
@@ -64,7 +72,9 @@ class Publisher:
         """Return at once, because the client runs its own tasks."""
 
     async def publish(self, topic: str, key: str, value: bytes) -> None:
-        await self._bus.publish(topic, value, key=key)
+        await self._bus.publish(
+            topic, value, key=key, idempotency_key=outbox_key() if self._has_keys else None
+        )
 
 
 class OutboxPublisher(Publisher):

@@ -1,13 +1,16 @@
 """The drill ``fleet``, small, on real brokers and clients."""
 
 import asyncio
+from pathlib import Path
 
 import pytest
 
-from holdfast.chaos import released
+from holdfast.chaos import disk, released
 from holdfast.chaos.drills import fleet
 from holdfast.chaos.drills.stage import perform
 from holdfast.chaos.drills.target import LocalTarget
+from holdfast.storage import idempotency
+from holdfast.storage.identity import open_existing
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -36,6 +39,26 @@ def test_a_small_fleet_survives_a_deploy_and_each_change_of_leader(drill):
     facts, broken = drill(**SMALL)
     assert (broken, facts["elections"]) == (set(), 3)
     assert facts["events"] > 100
+
+
+needs_fuse = pytest.mark.skipif(disk.missing() is not None, reason=f"no volume here: {disk.missing()}")
+
+
+@needs_fuse
+@pytest.mark.release
+def test_a_small_fleet_with_keys_survives_on_limited_volumes(drill, tmp_path):
+    facts, broken = drill(**SMALL, steps="kill", iops=3_000, keys=6_000)
+    assert (broken, facts["elections"], facts["old_keys"]) == (set(), 1, 6_000)
+    assert facts["write_requests"] > facts["events"] > 30
+    assert str(tmp_path) not in Path("/proc/self/mounts").read_text()
+
+
+@pytest.mark.release
+def test_with_old_keys_each_event_carries_a_key_too(drill, tmp_path):
+    facts, broken = drill(**SMALL, steps="deploy", keys=100)
+    assert broken == set()
+    with open_existing(tmp_path / "n1") as (store, *_), store.read() as reader:
+        assert idempotency.count(reader) >= 100 + facts["events"]
 
 
 @pytest.mark.release
