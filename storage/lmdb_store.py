@@ -29,6 +29,7 @@ from holdfast.storage.lmdb_view import UNSEALED, View
 from holdfast.storage.lmdb_write import WriteSide
 from holdfast.storage.overlay import OverlaidView, Overlay
 from holdfast.storage.port import ChunkSource, ColdGuard, Reader, Staged, Table, Usage, Writer
+from holdfast.storage.slack import estimate_slack
 from holdfast.storage.waits import Waits
 from holdfast.storage.write_ahead import EPOCH
 
@@ -243,6 +244,13 @@ class LmdbStore:
         finally:
             side.environment.leave()
         return Usage(used, self._quota, self._disk_free(), max(0, extent - used))
+
+    def estimate_slack(self) -> int:
+        environment = self._enter().environment
+        try:
+            return estimate_slack(environment)
+        finally:
+            environment.leave()
 
     def stored(self, table: Table, key: bytes) -> bytes | None:
         """Return a row's committed bytes, including the seal, without checking them."""

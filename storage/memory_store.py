@@ -263,6 +263,9 @@ class MemoryStore:
     def usage(self) -> Usage:
         return Usage(self._committed_size, self._quota, self.disk_free)
 
+    def estimate_slack(self) -> int:
+        return 0
+
     def stage(self) -> _StagedMemory:
         self._check_open()
         return _StagedMemory(self, MemoryStore(map_size=self._map_size))

@@ -328,6 +328,13 @@ class Store(Protocol):
         """
         ...
 
+    def estimate_slack(self) -> int:
+        """Return about how many of the used bytes a vacuum would free by packing rows into fewer pages.
+
+        Any thread may call this. It reads from the disk, so the event loop must not.
+        """
+        ...
+
     def stage(self) -> Staged:
         """Begin replacing the whole content (a snapshot from another replica)."""
         ...

@@ -26,7 +26,7 @@ from holdfast.common.feature_levels import ARCHIVE, REPLAYS
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
 from holdfast.operations.archive import of_archive
-from holdfast.operations.data_files import of_hints
+from holdfast.operations.data_files import of_hints, of_slack
 from holdfast.operations.disks import (
     Space,
     of_disk_speed,
@@ -76,6 +76,8 @@ class Checkup:
     recent_pauses: tuple[tuple[str, datetime], ...] = ()
     #: This says why the brokers' digests were not compared, if the caller asked for the whole cluster.
     uncompared: str = ""
+    #: This advice needs no person now.
+    notes: Sequence[Finding] = ()
 
 
 async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: float | None = None) -> Checkup:
@@ -127,6 +129,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     pauses = pauses_of(groups or (behind.groups if isinstance(behind, Summary) else ()))
     on_time = _on_time(diagnoses)
     space = space_of(health, activity)
+    sparse, notes = of_slack(health, activity)
     expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
     found = [*findings.of_cluster(health, activity, expiry, now, is_leader_silent=is_silent)]
     differences, uncompared = await checks.digests(health) if whole else ([], "")
@@ -140,6 +143,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         *of_slow_followers(health),
         *islice(filter(None, map(_outage, diagnoses.values())), 2 * limit),
         *of_hints(health),
+        *sparse,
         *of_sites(health),
         *findings.of_copies(health),
         *archive[:limit],
@@ -162,7 +166,9 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     found.sort(key=lambda finding: finding.level != "bad")
     at_risk = findings.groups_at_risk(failing) if isinstance(failing, Summary) else frozenset()
     recent = tuple((name, since) for name, since in pauses.items() if now - since <= LONG_PAUSE)
-    return Checkup(found, health, activity, behind, space, expiry, on_time, at_risk, recent, uncompared)
+    return Checkup(
+        found, health, activity, behind, space, expiry, on_time, at_risk, recent, uncompared, notes
+    )
 
 
 class Waits(NamedTuple):

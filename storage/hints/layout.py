@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 # These are ``MDB_page``, ``MDB_node`` and ``MDB_db`` of ``mdb.c``.
@@ -86,7 +86,20 @@ class Page:
     def child(self, key: bytes) -> Link:
         """Return the child of a branch that is responsible for a key."""
         # The search skips the first node, which has no key in a branch.
-        row = bisect_right(self._nodes, key, 1, key=self._key_at) - 1
+        return self._child_at(bisect_right(self._nodes, key, 1, key=self._key_at) - 1)
+
+    def children(self) -> list[Link]:
+        """Return all children of a branch."""
+        return list(map(self._child_at, range(len(self._nodes))))
+
+    def row_sizes(self) -> Iterator[int]:
+        """Yield the bytes that each row takes in a leaf. LMDB rounds them up to an even number."""
+        for at in self._nodes:
+            size, flags, key_size = _NODE.unpack_from(self._data, at)
+            size = self._nodes.itemsize + _NODE.size + key_size + (_NUMBER.size if flags else size)
+            yield size + size % 2
+
+    def _child_at(self, row: int) -> Link:
         at = self._nodes[row]
         return Link(
             int.from_bytes(self._data[at : at + _CHILD_BYTES], "little"),
@@ -103,6 +116,16 @@ class Page:
 ReadPage = Callable[[int], bytes]
 
 
+def read_branch(link: Link, read: ReadPage) -> Page:
+    """Read a page that must be a branch."""
+    return Page(link, _BRANCH, read(link.number))
+
+
+def read_leaf(link: Link, read: ReadPage) -> Page:
+    """Read a page that must be a leaf."""
+    return Page(link, _LEAF, read(link.number))
+
+
 class Tree:
     """Follows one committed version of a table, and remembers the last page that it has read at each depth.
 
@@ -110,13 +133,13 @@ class Tree:
         record: the table's row in LMDB's main table.
     """
 
-    __slots__ = ("_branches", "_depth", "_leaf", "_link", "_root")
+    __slots__ = ("_branches", "_leaf", "_link", "depth", "root")
 
     def __init__(self, record: bytes) -> None:
-        self._depth, root = _TABLE.unpack(record)
-        if self._depth > _MAX_DEPTH:
+        self.depth, root = _TABLE.unpack(record)
+        if self.depth > _MAX_DEPTH:
             raise LayoutError
-        self._root = Link(root, b"", _ABOVE_ALL)
+        self.root = Link(root, b"", _ABOVE_ALL)
         self._branches: list[Page] = []
         self._link = Link(0, b"", b"")
         self._leaf: Page | None = None
@@ -126,13 +149,13 @@ class Tree:
         link, branches = self._link, self._branches
         if link.low <= key < link.high:
             return link
-        if not self._depth or key >= _ABOVE_ALL:
+        if not self.depth or key >= _ABOVE_ALL:
             return None
         while branches and not branches[-1].low <= key < branches[-1].high:
             branches.pop()
-        link = branches[-1].child(key) if branches else self._root
-        while len(branches) < self._depth - 1:
-            branches.append(Page(link, _BRANCH, read(link.number)))
+        link = branches[-1].child(key) if branches else self.root
+        while len(branches) < self.depth - 1:
+            branches.append(read_branch(link, read))
             link = branches[-1].child(key)
         self._link = link
         return link
@@ -142,7 +165,7 @@ class Tree:
         leaf = self._leaf
         if leaf is None or not leaf.low <= key < leaf.high:
             link = self.link(key, read)
-            leaf = self._leaf = link and Page(link, _LEAF, read(link.number))
+            leaf = self._leaf = link and read_leaf(link, read)
         return leaf
 
     def overflow(self, key: bytes, read: ReadPage) -> Overflow | None:

@@ -50,6 +50,9 @@ def doctor(session: Session) -> Result:
     if checkup.uncompared:
         facts["digests_uncompared"] = checkup.uncompared
         notes.append(f"note: the brokers' digests were not compared: {checkup.uncompared}")
+    if checkup.notes:
+        facts["notes"] = [_as_dict(each) | {"level": "note"} for each in checkup.notes]
+        notes += [line for each in checkup.notes for line in _describe(each, "note")]
     return Result(facts, text, notes, exit_code=_EXIT_STATUS[worst])
 
 
@@ -58,8 +61,8 @@ def _as_dict(finding: Finding) -> dict[str, object]:
     return attributes(finding, "kind level title advice command") | changed
 
 
-def _describe(finding: Finding) -> Iterator[str]:
-    yield quoting(f"{_LABELS[finding.level]}: {finding.title}", *finding.quotes)
+def _describe(finding: Finding, label: str = "") -> Iterator[str]:
+    yield quoting(f"{label or _LABELS[finding.level]}: {finding.title}", *finding.quotes)
     yield quoting(f"  {finding.advice}", *finding.quotes)
     if finding.command:
         yield f"  next: {finding.command}"

@@ -36,6 +36,7 @@ from holdfast.rpc.services.monitoring.scans import (
     scan_route_targets,
     scan_topics,
 )
+from holdfast.rpc.services.monitoring.slack_watch import SlackWatch
 from holdfast.storage.waits import Waits
 from holdfast.v1 import monitoring_pb2 as pb
 
@@ -66,6 +67,7 @@ class ActivityService(Service):
         self._refused = RefusedPublishes(node)
         self._sources: tuple[Callable[[], Iterable[Reading]], ...] = ()
         self._commits = CommitTimes(node.clock)
+        self._slack = SlackWatch(node.store.estimate_slack, node.clock.monotonic)
         self._disk = DiskWaits(Waits())
         self._samples: deque[pb.ActivitySample] = deque(maxlen=MAX_SAMPLES)
         self._group_history = GroupHistory(MAX_SAMPLES)
@@ -131,6 +133,7 @@ class ActivityService(Service):
         readings = [each for read in self._sources for each in read()]
         if self._sources:
             readings += await self.readings.read_topics()
+            readings.append(("slack", "", await self._slack.read()))
         with self._store.read() as reader:
             limits = read_totals(reader) if self._bridge.progress.role is Role.LEADER else []
         return pb.GetActivityResponse(

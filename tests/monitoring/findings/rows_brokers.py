@@ -33,6 +33,7 @@ from holdfast.storage.identity import open_existing
 from holdfast.storage.partitions import scan_states, write_state
 from holdfast.storage.port import Table
 from holdfast.v1.methods import Cluster, Monitoring
+from tests.support.single_records import publish_singly
 from tests.support.waiting import eventually
 
 from .scene import free_addresses, row
@@ -333,6 +334,20 @@ async def large_batches_in_a_fragmented_file(scene):
     scene.brokers["n1"]._store.waits.processor_clock = count(step=0.1).__next__
     for _ in range(3):
         await bus.publish("orders", Random(0).randbytes(200_000))
+    yield partial(stop_for_vacuum, scene)
+    await scene.start("n1")
+
+
+@row("sparse_pages")
+async def expired_records_between_records_that_stay(scene):
+    bus = await scene.begin(quota_bytes=64 * MIB)
+    await bus.create_topic("clicks", partitions=1)
+    await scene.stop("n1")
+    with open_existing(scene.folder / "n1") as (store, *_):
+        publish_singly(store, [("clicks", 900), ("clicks", 900), ("orders", 900)] * 3_000)
+    await scene.start("n1")
+    await scene.doctor(lambda found: not found)
+    await bus.change_topic("clicks", retention="1s")
     yield partial(stop_for_vacuum, scene)
     await scene.start("n1")
 
