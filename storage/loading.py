@@ -8,6 +8,7 @@ from functools import partial
 from itertools import islice
 
 from holdfast.storage import journal, partitions, views
+from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.cold import ColdRead, Need
 from holdfast.storage.index_columns import IndexColumns
 from holdfast.storage.port import WHOLE, Place, Reader, Table
@@ -37,6 +38,20 @@ def load_all(r: Reader, table: Table, places: Sequence[Place]) -> None:
     done = 0
     while done < len(places):
         done += r.load(table, places[done:])
+
+
+def read_batches(r: Reader, rows: Sequence[IndexRow]) -> Iterator[bytes]:
+    """Yield the verified bytes of local batches, and load a cold batch together with the next ones.
+
+    Each load is used before the next begins, so the batches need not fit into memory with their neighbours.
+
+    Raises:
+        DamagedRowError: as ``partitions.read_batch``.
+    """
+    for at, row in enumerate(rows):
+        if row.length and not r.is_cached(Table.JOURNAL, *partitions.place_of(row)):
+            r.load(Table.JOURNAL, (partitions.place_of(each) for each in rows[at:] if each.length))
+        yield partitions.read_batch(r, row, verify=True)
 
 
 def _load_index(r: Reader, topic_id: int, partition: int, offset: int, rows: int) -> None:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from holdfast.cluster.state.archive_ops import MAX_BATCHES
 from holdfast.storage import archive, lineage, partitions, rewrites, views
 from holdfast.storage.batch_rows import IndexRow
+from holdfast.storage.loading import read_batches
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 
@@ -134,6 +135,6 @@ class ObjectDraft:
                 size >= self._chunk_bytes or row.append_time_us > rows[0].append_time_us + _GATHER_US
             ):
                 break
-            rows.append(replace(row, data=partitions.read_batch(r, row, verify=True)))
+            rows.append(row)
             size += row.length
-        return rows
+        return [replace(row, data=data) for row, data in zip(rows, read_batches(r, rows), strict=True)]

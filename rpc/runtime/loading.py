@@ -53,6 +53,8 @@ class Loading:
     ) -> None:
         self._loop, self._store, self._chunks, self._stamp_us = loop, store, chunks, stamp_us
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="holdfast-read")
+        #: A publish must not queue behind the loads of all readers, so proposals have threads of their own.
+        self._proposal_threads = ThreadPoolExecutor(THREADS, thread_name_prefix="holdfast-propose")
         #: This holds the callbacks of each queued load. A dict keeps their order, for the simulator.
         self._waiting: dict[ColdRead, dict[Callable[[], None], None]] = {}
         self._loaded_at: OrderedDict[ColdRead, float] = OrderedDict()
@@ -159,18 +161,20 @@ class Loading:
         if is_cached and not (takes_turns and self._expiring_keys.locked() and not footprint.has_keys):
             return await propose()
         async with self._expiring_keys if takes_turns else nullcontext():
-            await self._run(footprint.load)
+            await self._run(self._proposal_threads, footprint.load)
             return await propose()
 
     def close(self) -> None:
         """Begin no more loads. The queued ones return at once."""
         self._is_closed = True
         self._threads.shutdown(wait=False)
+        self._proposal_threads.shutdown(wait=False)
 
     def _begin(self, cold: ColdRead) -> dict[Callable[[], None], None]:
         if cold not in self._waiting:
             self._waiting[cold] = {}
-            self._run(partial(load_ahead, cold=cold)).add_done_callback(partial(self._end, cold))
+            load = self._run(self._threads, partial(load_ahead, cold=cold))
+            load.add_done_callback(partial(self._end, cold))
         return self._waiting[cold]
 
     def _end(self, cold: ColdRead, load: asyncio.Future[None]) -> None:
@@ -185,7 +189,7 @@ class Loading:
         while self._loaded_at and next(iter(self._loaded_at.values())) < oldest:
             self._loaded_at.popitem(last=False)
 
-    def _run(self, load: Callable[[Reader], None]) -> asyncio.Future[None]:
+    def _run(self, threads: ThreadPoolExecutor, load: Callable[[Reader], None]) -> asyncio.Future[None]:
         def run() -> None:
             try:
                 if not self._is_closed:
@@ -197,4 +201,4 @@ class Loading:
 
         if self._is_closed:
             raise UnavailableError("the broker is stopping; use another one")
-        return self._loop.run_in_executor(self._threads, run)
+        return self._loop.run_in_executor(threads, run)
