@@ -22,7 +22,7 @@ BENCHMARKS = {
     "backup-growth": ("backup_growth", "the size and the work of an hourly backup over 90 days"),
     "calls": ("calls", "each everyday call alone, in a burst, and from threads"),
     "celery-tasks": ("celery_tasks", "Celery's tasks a second, beside Redis and RabbitMQ"),
-    "cold": ("cold.command", "reads and commits of data that is not in memory, beside release 1.0"),
+    "cold": ("cold.command", "reads and commits of data that is not in memory, beside the last release"),
     "compaction": ("compaction", "the duration, pauses and memory of a compaction, and its effects"),
     "conditions": ("conditions", "the time to evaluate a condition"),
     "console-pages": ("console_pages", "the console's pages with 10,000 groups and large records"),

@@ -1,8 +1,11 @@
-"""Measures cold data beside release 1.0: ``python -m benchmarks cold``.
+"""Measures cold data beside the last release: ``python -m benchmarks cold``.
 
 Each version writes its own data. Before each measurement, the file leaves the page cache. Where cgroups
 allow it, a reader has 512 MiB, and its disk reads 3,000 times or 125 MB in a second. A speed "by counts" is
 what such a disk gives for the counted reads and bytes, whatever else the machine is doing.
+
+The single records are mixed at random over eleven topics of six partitions, as services publish them. Their
+figures are the broker's processor time for each record that a replay or a new group reads.
 """
 
 from __future__ import annotations
@@ -14,24 +17,26 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import islice
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import holdfast
 from benchmarks.cold import worker
 from benchmarks.options import Option, parse_options
+from benchmarks.usage import processor_seconds
 from holdfast.chaos import released
 from holdfast.chaos.cgroups import Confinement, Limits, confined
 from holdfast.chaos.drills.page_cache import evict
 from holdfast.chaos.processes import LocalCluster
 
 _LIMITS = Limits(512 << 20)
-_VERSIONS = ("1.0", "checkout")
+_VERSIONS = {"1.0": released.FIRST_STABLE, "1.1": released.TENTH_LEVEL, "checkout": None}
 OPTIONS = (
     Option("--mb", 400, quick=3, help="megabytes of large records"),
     Option("--steady-mb", 400, quick=40, help="megabytes that steady retention keeps"),
     Option("--parts", ["fresh", "steady"], nargs="+", help="fresh, steady, or both"),
-    Option("--versions", list(_VERSIONS), nargs="+", help="1.0, checkout, or both"),
+    Option("--versions", list(_VERSIONS)[-2:], nargs="+", choices=list(_VERSIONS), help="what to measure"),
 )
 
 
@@ -45,12 +50,12 @@ class _Subject:
             cluster.brokers["n1"],
             limits,
         )
-        self.broker.release = tree = released.source(released.FIRST_STABLE) if version == "1.0" else None
+        self.broker.release = tree = released.source(commit) if (commit := _VERSIONS[version]) else None
         self.broker.prefix = limits.prefix()
         self._env = os.environ | (released.environment(tree) if tree else {})
         with self.serving() as bus:
-            for topic in ("singles", "logs", "payments"):
-                bus.create_topic(topic, partitions=1)
+            for topic, partitions in worker.PARTITIONS.items():
+                bus.create_topic(topic, partitions=partitions)
 
     @contextmanager
     def serving(self) -> Iterator[holdfast.SyncClient]:
@@ -86,14 +91,36 @@ def _speed(read: worker.Figures) -> str:
     return f"{megabytes / disk_s:.0f} MB/s by counts, {megabytes / read['seconds']:.0f} by the clock"
 
 
+def _replay(bus: holdfast.SyncClient, topic: str) -> int:
+    return sum(1 for _ in bus.replay(topic))
+
+
+def _consume(bus: holdfast.SyncClient, topic: str) -> int:
+    count = sum(each.end_offset for each in bus.topic(topic).partition_info)
+    with bus.subscribe(topic, group=topic, start="earliest") as messages:
+        for message in islice(messages, count):
+            message.ack()
+    return count
+
+
+def _singles(subject: _Subject) -> None:
+    for reader, read in ("a replay", _replay), ("a new group", _consume):
+        for topic in "orders", "payments":
+            with subject.serving() as bus:
+                before = processor_seconds(subject.broker.pid)
+                count = read(bus, topic)
+                each_us = 1e6 * (processor_seconds(subject.broker.pid) - before) / count
+            what = f"{reader} of {worker.SHARES[topic]} % of the singles"
+            subject.say(what, f"{each_us:.0f} processor µs for each of {count:,} records")
+
+
 def _fresh(subject: _Subject, megabytes: int) -> None:
     subject.work("fill", megabytes, is_cold=False)
     read, folder = subject.work("scattered"), subject.broker.data_dir
     size, reads, seconds = (read[name] / read["records"] for name in ("read_bytes", "reads", "seconds"))
     subject.say("a scattered small record", f"{size / 1e3:.0f} KB, {reads:.1f} reads, {seconds * 1e3:.2f} ms")
     subject.say("bulk reads, fresh file", _speed(subject.work("bulk")))
-    with subject.serving() as bus:
-        subject.time("a replay of single records", lambda: sum(1 for _ in bus.replay("singles")))
+    _singles(subject)
     with subject.serving() as bus:
         subject.time("a backup", lambda: bus.backup(str(folder.parent / "backup")))
     vacuum = "-m", "holdfast.cli", "vacuum", "--data-dir", folder

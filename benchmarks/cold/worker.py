@@ -1,6 +1,6 @@
 """Fills or reads a stopped broker's store, and prints its figures as JSON: ``worker.py JOB DATA_DIR NUMBER``.
 
-It uses only functions that release 1.0 has too, so that both versions run the same program.
+It uses only functions that release 1.0 has too, so that all versions run the same program.
 """
 
 from __future__ import annotations
@@ -28,32 +28,53 @@ _NOISE = random.Random(1).randbytes(1 << 20)
 _LARGE, _SMALL = 260_000, 200
 #: For each large entry, the store also gets this many entries of a single record.
 _SINGLES = 100
+#: The single records are mixed at random over these topics, which have these percentages of them.
+SHARES = {"orders": 30, "payments": 5, "refunds": 1} | {f"other{number}": 8 for number in range(8)}
+#: These are all topics, with their numbers of partitions.
+PARTITIONS = dict.fromkeys(SHARES, 6) | {"logs": 1, "alerts": 1}
+#: This share of the single records is followed by an entry of an ack's size, which no record keeps.
+_ACKED, _ACK = 0.4, bytes(40)
+#: The log keeps this many entries, whether or not records lie in them.
+_TAIL = 8_192
 
 
-def _entries(megabytes: int) -> Iterator[list[tuple[str, int]]]:
+def _entries(megabytes: int, rng: random.Random) -> Iterator[list[tuple[str, int]]]:
+    """Yield the topic and the size of each record of an entry. An entry without records stands for an ack."""
     count = megabytes * 10**6 // _LARGE
-    yield from [[("singles", _SMALL)]] * (count * _SINGLES)
+    for topic in rng.choices(list(SHARES), list(SHARES.values()), k=count * _SINGLES):
+        yield [(topic, _SMALL)]
+        if rng.random() < _ACKED:
+            yield []
     for number in range(count):
-        yield [("logs", _LARGE)] + [("payments", _SMALL)] * (number % 2)
+        yield [("logs", _LARGE)] + [("alerts", _SMALL)] * (number % 2)
 
 
 def fill(store: Store, megabytes: int) -> Figures:
-    """Apply single records, and then large ones among which small ones are scattered."""
-    meta, machine = journal.read_meta(store.writer()), StateMachine()
+    """Apply single records of many topics, and then large ones among which small ones are scattered."""
+    meta, machine, rng = journal.read_meta(store.writer()), StateMachine(), random.Random(1)
     ids = {topic.name: topic.id for topic in topics.scan(store.writer())}
-    for index, records in enumerate(_entries(megabytes), meta.last_index + 1):
+    for index, records in enumerate(_entries(megabytes, rng), meta.last_index + 1):
         ops, now_us = [], time.time_ns() // 1_000
         for topic, size in records:
             batch, op = encode_batch([_NOISE[:size]], None, now_us), log_pb2.Op()
             op.append.topic_id = ids[topic]
             op.append.batches.add(
-                count=1, length=len(batch), min_timestamp_us=now_us, max_timestamp_us=now_us
+                partition=rng.randrange(PARTITIONS[topic]),
+                count=1,
+                length=len(batch),
+                min_timestamp_us=now_us,
+                max_timestamp_us=now_us,
             )
             ops.append(encode_op(op, [batch]))
-        journal.append(store.writer(), index, meta.term, 0, entry := encode_entry(now_us, ops))
-        machine.apply(store.writer(), index, entry)
+        entry = encode_entry(now_us, ops) if ops else _ACK
+        journal.append(store.writer(), index, meta.term, 0 if ops else 1, entry)
+        if ops:
+            machine.apply(store.writer(), index, entry)
         # A broker commits at each large entry, and whenever its write-ahead log is full.
         if len(entry) > _LARGE or index % 1_500 == 0:
+            journal.set_applied(store.writer(), index)
+            if index - _TAIL > meta.last_index:
+                journal.trim_to(store.writer(), index - _TAIL, meta.term, index)
             store.commit()
     journal.set_applied(store.writer(), index)
     journal.trim_to(store.writer(), index, meta.term, index)
@@ -110,7 +131,7 @@ _JOBS: dict[str, Callable[[Store, int], Figures]] = {
     "fill": fill,
     "churn": churn,
     "scan": scan,
-    "scattered": lambda store, _: _read(store, "payments"),
+    "scattered": lambda store, _: _read(store, "alerts"),
     "bulk": lambda store, _: _read(store, "logs"),
 }
 
