@@ -91,12 +91,12 @@ class View(ReadAhead, Reader):
         if table is not UNSEALED or not self._buffers:
             return super().get_slices(table, keys, starts, lengths)
         places = list(zip(keys, starts, lengths, strict=True))
-        if is_alert := self._is_alert():
-            del places[self._count_cached(table, places) :]
         get, db, slices, piece_size = self._get, self._dbs[table], list[bytes](), pieces.SIZE
         value: Any
         last_key, value, is_copy, pages = None, b"", True, 0
         try:
+            if is_alert := self._is_alert():
+                del places[self._count_readable(places) :]
             for key, start, length in places:
                 if pages >= _UNCHECKED_PAGES:
                     if not is_alert and self._is_alert():

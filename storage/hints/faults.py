@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections import deque
 from collections.abc import Callable
 
 #: A thread stops asking after it has found this many rows in a row in memory.
 _CALMING_ROWS = 10_000
+_MOST_BEGUN = 32
 
 
 def _count_faults() -> Callable[[], int]:
@@ -31,14 +33,17 @@ class FaultWatch(threading.local):
     """Holds the state of each thread for one file."""
 
     def __init__(self) -> None:
-        self._count = _count_faults()
-        self._faults = self._count()
+        #: Returns the number of pages for which this thread has waited.
+        self.count = _count_faults()
+        self._faults = self.count()
+        #: This thread has read only the first page of these log entries, so a touch proves nothing of them.
+        self.begun: deque[bytes] = deque(maxlen=_MOST_BEGUN)
         #: The thread asks the kernel about this many more rows.
         self.rows_to_ask = 0
 
     def is_alert(self) -> bool:
         """Tell whether this thread has met cold data lately."""
-        if self.rows_to_ask <= 0 and (faults := self._count()) != self._faults:
+        if self.rows_to_ask <= 0 and (faults := self.count()) != self._faults:
             self._faults, self.rows_to_ask = faults, _CALMING_ROWS
         return self.rows_to_ask > 0
 

@@ -22,7 +22,8 @@ _FLAGS_AT = 4
 _CHILD_BYTES = 6
 #: LMDB's cursors cannot follow a deeper tree.
 _MAX_DEPTH = 32
-_ABOVE_ALL = b"\xff" * 512
+#: This is above every key that LMDB allows.
+ABOVE_ALL = b"\xff" * 512
 
 #: A value on pages of its own (overflow pages) begins after this many bytes of the first page.
 PAGE_HEADER = _PAGE.size
@@ -49,6 +50,9 @@ class Link(NamedTuple):
     number: int
     low: bytes
     high: bytes
+
+
+_NO_LINK = Link(0, b"", b"")
 
 
 class Page:
@@ -85,8 +89,7 @@ class Page:
 
     def child(self, key: bytes) -> Link:
         """Return the child of a branch that is responsible for a key."""
-        # The search skips the first node, which has no key in a branch.
-        return self._child_at(bisect_right(self._nodes, key, 1, key=self._key_at) - 1)
+        return self._child_at(self._row_of_child(key))
 
     def children(self) -> list[Link]:
         """Return all children of a branch."""
@@ -106,6 +109,15 @@ class Page:
             self.key(row) if row else self.low,
             self.key(row + 1) if row + 1 < len(self._nodes) else self.high,
         )
+
+    def child_numbers(self, first: bytes, last: bytes) -> Iterator[int]:
+        """Yield the numbers of a branch's children that are responsible for the keys from first to last."""
+        data, nodes = self._data, self._nodes[self._row_of_child(first) : self._row_of_child(last) + 1]
+        return (int.from_bytes(data[at : at + _CHILD_BYTES], "little") for at in nodes)
+
+    def _row_of_child(self, key: bytes) -> int:
+        # The search skips the first node, which has no key in a branch.
+        return bisect_right(self._nodes, key, 1, key=self._key_at) - 1
 
     def _key_at(self, at: int) -> bytes:
         data = self._data
@@ -139,9 +151,9 @@ class Tree:
         self.depth, root = _TABLE.unpack(record)
         if self.depth > _MAX_DEPTH:
             raise LayoutError
-        self.root = Link(root, b"", _ABOVE_ALL)
+        self.root = Link(root, b"", ABOVE_ALL)
         self._branches: list[Page] = []
-        self._link = Link(0, b"", b"")
+        self._link = _NO_LINK
         self._leaf: Page | None = None
 
     def link(self, key: bytes, read: ReadPage) -> Link | None:
@@ -149,8 +161,9 @@ class Tree:
         link, branches = self._link, self._branches
         if link.low <= key < link.high:
             return link
-        if not self.depth or key >= _ABOVE_ALL:
+        if not self.depth or key >= ABOVE_ALL:
             return None
+        self._link = _NO_LINK  # If a read fails below, the branches no longer lead to the former leaf.
         while branches and not branches[-1].low <= key < branches[-1].high:
             branches.pop()
         link = branches[-1].child(key) if branches else self.root
@@ -159,6 +172,18 @@ class Tree:
             link = branches[-1].child(key)
         self._link = link
         return link
+
+    def leaves(self, first: bytes, last: bytes, read: ReadPage) -> Iterator[int]:
+        """Yield the numbers of all leaves for the keys from first to last, without reading these leaves."""
+        while first <= last and (link := self.link(first, read)):
+            if not self._branches:
+                yield link.number
+                return
+            branch = self._branches[-1]
+            yield from branch.child_numbers(first, last)
+            if branch.high <= first:
+                raise LayoutError
+            first = branch.high
 
     def leaf(self, key: bytes, read: ReadPage) -> Page | None:
         """Return the leaf for a key, or None behind the last leaf."""

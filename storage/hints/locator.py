@@ -9,7 +9,7 @@ from itertools import islice
 import lmdb
 
 from holdfast.storage import pieces
-from holdfast.storage.hints.layout import MISREAD, PAGE_HEADER, Overflow, Tree
+from holdfast.storage.hints.layout import ABOVE_ALL, MISREAD, PAGE_HEADER, Overflow, Tree
 from holdfast.storage.hints.page_cache import MAX_RANGE
 from holdfast.storage.hints.ranges import READ_BYTES, NotCachedError, Ranges
 from holdfast.storage.port import FOR_DELETION, WHOLE, Place, Table
@@ -18,6 +18,8 @@ logger = logging.getLogger(__name__)
 
 #: A load first looks at this many rows, and then at four times as many in each further round.
 _FIRST_ROWS = 16
+#: A leaf of the index has at least about this many rows, because LMDB splits a full leaf in half.
+_INDEX_ROWS = 16
 
 _UNKNOWN = (*MISREAD, OSError, lmdb.Error)
 
@@ -60,10 +62,25 @@ class Locator:
             logger.debug("a row of table %s cannot be located", table.value, exc_info=True)
         return len(places)
 
+    def is_in_leaf(self, key: bytes) -> bool:
+        """Tell whether a log entry needs no page besides its leaf, and that leaf is cached."""
+        try:
+            return self._trees[Table.JOURNAL].overflow(key, self._page) is None
+        except (NotCachedError, *_UNKNOWN):
+            return False
+
+    def load_between(self, first: bytes, last: bytes, batches: int) -> int:
+        """Read all leaves of the log from one key to another, by the rule of ``Ranges.read_if_close``."""
+        try:
+            leaves = self._trees[Table.JOURNAL].leaves(first, last, self._page)
+            return self._ranges.read_if_close(leaves, batches)
+        except _UNKNOWN:
+            return 0
+
     def load(self, table: Table, places: Iterable[Place]) -> int:
         """Read the first places, up to about ``LOAD_BYTES`` but at least one, and return their number."""
         places, done, size = iter(places), 0, _FIRST_ROWS
-        while not self._ranges.is_full and (group := list(islice(places, size))):
+        while not (done and self._ranges.is_full) and (group := list(islice(places, size))):
             try:
                 done += (loaded := self._load_group(table, group))
             except _UNKNOWN:
@@ -76,8 +93,12 @@ class Locator:
     def scan(self, table: Table, start: bytes, rows: int, *, values: bool) -> int:
         """Count the rows from ``start`` on that are cached, up to about ``rows``. A load reads some."""
         done = 0
+        length = WHOLE if values else FOR_DELETION
+        parts = (
+            self._scan_index(start, rows) if table is Table.INDEX else self._scan(table, start, rows, length)
+        )
         try:
-            for more in self._scan(table, start, rows, WHOLE if values else FOR_DELETION):
+            for more in parts:
                 done += more
             self._ranges.read_missing()
         except NotCachedError:
@@ -127,6 +148,19 @@ class Locator:
                     return
         if leaf is None:
             yield rows  # The table ends here, apart from rows that are not committed and so are in memory.
+
+    def _scan_index(self, start: bytes, rows: int) -> Iterator[int]:
+        """Work like ``_scan``, but parse only the first leaf, because index rows are small and alike."""
+        tree = self._trees[Table.INDEX]
+        if (leaf := tree.leaf(start, self._page)) is not None:
+            yield (done := len(leaf) - leaf.first_from(start))
+            for number in tree.leaves(leaf.high, ABOVE_ALL, self._page):
+                if done >= rows or (self._ranges.is_full and self._ranges.loads):
+                    return
+                self._ranges.need(number)
+                done += _INDEX_ROWS
+                yield _INDEX_ROWS
+        yield rows  # The table ends here, as in ``_scan``.
 
     def _load_leaves(self, tree: Tree, start: bytes, most: int) -> int:
         """Read the leaves from a key on, and return how many may be visited."""

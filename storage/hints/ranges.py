@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from itertools import islice, pairwise
+
 from holdfast.storage.hints.layout import LayoutError
 from holdfast.storage.hints.page_cache import MAX_RANGE, PageCache
 
@@ -75,3 +78,26 @@ class Ranges:
         self._missing = []
         if joined:
             self._file.fill(joined)
+
+    def read_if_close(self, pages: Iterable[int], batches: int) -> int:
+        """Read pages side by side, unless that costs more than one gap for each wanted batch in them.
+
+        Returns:
+            The cost in bytes, also of pages that were cached already, or 0 if the cost is too high.
+        """
+        size, most = self._page_size, batches * _GAP_BYTES
+        # One more page than fits proves that the cost is too high.
+        if not (numbers := sorted(islice(pages, most // size + 1))):
+            return 0
+        step = self.gap // size + 1
+        cuts = [at for at, (before, page) in enumerate(pairwise(numbers), 1) if page - before > step]
+        runs = [
+            (numbers[first], (numbers[end - 1] + 1 - numbers[first]) * size)
+            for first, end in pairwise((0, *cuts, len(numbers)))
+        ]
+        if (cost := sum(max(length, READ_BYTES) for _, length in runs)) > most:
+            return 0
+        for page, length in runs:
+            self.need(page, length)
+        self.read_missing()
+        return cost

@@ -9,6 +9,7 @@ from typing import Any, Protocol
 import lmdb
 
 from holdfast.storage import pieces
+from holdfast.storage.hints import small_batches
 from holdfast.storage.hints.faults import FaultWatch
 from holdfast.storage.hints.locator import Locator, Trees
 from holdfast.storage.hints.page_cache import PageCache
@@ -57,7 +58,9 @@ class ReadAhead:
             and not faults.is_alert()
         ):
             return True
-        return self._count_cached(table, [(key, start, length)]) > 0
+        cached = self._locator().count_cached(table, [(key, start, length)])
+        faults.note(cached, missed=not cached)
+        return cached > 0
 
     def cached_rows(self, table: Table, start: bytes, rows: int) -> int:
         if not self._is_alert():
@@ -69,14 +72,34 @@ class ReadAhead:
     def load(self, table: Table, places: Iterable[Place]) -> int:
         if self._environment.page_cache is None:
             return sum(1 for _ in places)
-        return self._locator(loads=True).load(table, places)
+        locator = self._locator(loads=True)
+        return small_batches.load(locator, iter(places)) if table is _JOURNAL else locator.load(table, places)
 
     def _is_alert(self) -> bool:
         return self._environment.page_cache is not None and self._environment.faults.is_alert()
 
-    def _count_cached(self, table: Table, places: list[Place]) -> int:
-        cached = self._locator().count_cached(table, places)
-        self._environment.faults.note(cached, missed=cached < len(places))
+    def _count_readable(self, places: list[Place]) -> int:
+        """Count the first batches that are cached, and wait for at most one batch's first page to learn that.
+
+        The kernel is asked about a sample. A touch of each entry then finds a cold one that the sample has
+        missed, before LMDB reads all pages of that entry. A touch costs a tenth of a question.
+        """
+        watch, locator = self._environment.faults, self._locator()
+        cached = small_batches.count_likely_cached(locator, places)
+        touch, count_faults, begun = self._cursor(self._dbs[_JOURNAL]).set_key, watch.count, watch.begun
+        faults = count_faults()
+        for at, place in enumerate(islice(places, cached)):
+            touch(key := place[0])
+            has_waited = count_faults() != faults
+            if (has_waited or key in begun) and not locator.count_cached(_JOURNAL, [place]):
+                if has_waited:
+                    begun.append(key)
+                cached = at
+                break
+            if has_waited:
+                cached = at + 1
+                break
+        watch.note(cached, missed=cached < len(places))
         return cached
 
     def _touch(self, table: Table, key: bytes, start: int, length: int) -> bool:

@@ -2,17 +2,20 @@
 
 import random
 import sys
+from contextlib import closing
+from itertools import islice
 from unittest.mock import Mock
 
 import pytest
 
 from holdfast.storage import journal
-from holdfast.storage.hints import layout, support
+from holdfast.storage.hints import layout, page_cache, support
 from holdfast.storage.hints.page_cache import PageCache
 from holdfast.storage.hints.ranges import LOAD_BYTES
 from holdfast.storage.loading import load_all
 from holdfast.storage.port import FOR_DELETION, WHOLE, Table
-from tests.cold.cold_files import append, command, counted
+from holdfast.storage.waits import Waits
+from tests.cold.cold_files import NOISE, append, command, counted, evict
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="hints need Linux")
 JOURNAL, LARGE = Table.JOURNAL, 260_000
@@ -116,6 +119,89 @@ def test_a_warm_whole_row_does_not_lead_into_a_cold_one(stores, start):
         assert len(reader.get_slices(JOURNAL, keys, [start] * 2, [50] * 2)) == 1
 
 
+def places_of(indexes):
+    return [(journal.row_key(index), journal.ROW_HEADER, 200) for index in indexes]
+
+
+def slices_at(reader, places):
+    return reader.get_slices(JOURNAL, *zip(*places, strict=True))
+
+
+@pytest.mark.parametrize("apart", [4, 100])
+def test_close_small_batches_are_loaded_and_read_with_few_questions(stores, monkeypatch, apart):
+    store, indexes = filled(stores, [300] * 15_000)
+    places, asked, holds = places_of(indexes[::apart]), [], PageCache.holds
+    monkeypatch.setattr(PageCache, "holds", lambda *arguments: asked.append(1) or holds(*arguments))
+    with store.read() as reader:
+        with counted() as used:
+            loaded = reader.load(JOURNAL, places)
+        assert LOAD_BYTES < used.bytes < 6 * LOAD_BYTES
+        with counted() as used:
+            assert not reader.is_cached(JOURNAL, places[-1][0])
+            asked.clear()
+            slices = slices_at(reader, places)
+    assert used.faults == 0
+    assert 32 < loaded <= len(slices) < len(places)
+    assert slices == [command(index, 300)[:200] for index in indexes[::apart]][: len(slices)]
+    assert len(asked) < 20 + loaded / 16
+
+
+@pytest.mark.parametrize(
+    ("sizes", "most"),
+    [([300] * 600, 10_000), ([1_900] * 8 + [70_000] * 3, 100_000), ([LARGE] + [1_900] * 30, 100_000)],
+    ids=["far apart", "between large entries", "at the start of a large entry"],
+)
+def test_a_load_of_many_scattered_records_reads_little_for_each(stores, sizes, most):
+    store, indexes = filled(stores, sizes * 40)
+    places = places_of(indexes[:: len(sizes)])
+    with store.read() as reader:
+        with counted() as used:
+            load_all(reader, JOURNAL, places)
+        assert 0 < used.bytes / 40 < most
+        with counted() as used:
+            assert all(reader.get_slice(JOURNAL, *place) for place in places)
+    assert used.faults == 0
+
+
+def test_a_cold_large_entry_among_cached_small_ones_costs_one_page_however_many_readers_come(stores):
+    # The first entry takes the start of the file, which the kernel reads ahead when LMDB opens it.
+    store, indexes = filled(stores, [1_000_000, *[300] * 20] * 2, level=9)
+    places = places_of(indexes[1:])
+    with store.read() as reader:
+        for place in places[:20] + places[21:]:
+            reader.get_slice(JOURNAL, *place)
+        with counted() as used:
+            assert [len(slices_at(reader, places)) for _ in range(3)] == [20] * 3
+        assert used.faults <= 1
+        assert reader.load(JOURNAL, places[20:])
+        assert len(slices_at(reader, places)) == 41
+
+
+def test_a_question_about_the_index_promises_only_cached_rows(stores):
+    store = stores.open()
+    for number in random.Random(1).sample(range(8_000), 8_000):
+        store.writer().put(Table.INDEX, number.to_bytes(16), bytes(88))
+    store.commit()
+    store = stores.cold(store)
+    with store.read() as reader:
+        assert len(list(islice(reader.scan_keys(Table.INDEX), 1_000))) == 1_000
+        with counted() as used:
+            cached = reader.cached_rows(Table.INDEX, bytes(16), 8_000)
+            assert len(list(islice(reader.scan_keys(Table.INDEX), cached))) == cached
+    assert 500 < cached < 8_000
+    assert used.bytes == 0
+
+
+def test_a_load_fills_the_page_cache_where_reads_and_hints_bypass_it(tmp_path, monkeypatch):
+    (file := tmp_path / "file").write_bytes(NOISE)
+    evict(file)
+    with closing(PageCache(file, Waits())) as cache:
+        monkeypatch.setattr(page_cache.os, "pread", lambda _, length, start: bytes(length))
+        monkeypatch.setattr(page_cache.os, "posix_fadvise", lambda *_: None)
+        cache.fill([(5_000, 305_000)])
+        assert cache.holds(5_000, 300_000)
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_misread_pages_change_no_result_and_no_hint_leaves_the_file(stores, monkeypatch, seed):
     rng = random.Random(seed)
@@ -136,6 +222,10 @@ def test_misread_pages_change_no_result_and_no_hint_leaves_the_file(stores, monk
         with store.read() as reader:
             assert journal.expect(reader, index).command == command(index, size)
             if index % 20 == 0:
+                places = [(journal.row_key(at), 0, 10) for at in range(index, indexes.stop)]
+                assert 0 < reader.load(JOURNAL, places) <= len(places)
+                slices = slices_at(reader, places)
+                assert slices == [reader.get_slice(JOURNAL, *place) for place in places[: len(slices)]]
                 assert sum(1 for _ in reader.scan(JOURNAL, journal.row_key(index))) == indexes.stop - index
     assert hints
     assert all(0 <= start < end <= (store.path / "data.mdb").stat().st_size for start, end in hints)
