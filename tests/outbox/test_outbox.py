@@ -354,7 +354,7 @@ async def test_nothing_overtakes_a_request_that_failed(database: Any) -> None:
     values = [("orders", b"%d" % n) for n in range(1_500)]
     put(database, *values)
     bus = Bus()
-    bus.refuse = lambda *_: UnavailableError("away") if bus.calls <= 1_000 else None  # one call has no more
+    bus.refuse = lambda *_: UnavailableError("away") if bus.calls <= 250 else None  # one call has no more
     async with running(database, bus, batch=1_500):
         await eventually(lambda: not left(database))
     assert bus.stored == values

@@ -47,8 +47,9 @@ from holdfast.text.advice import idempotency_ttl_advice
 from holdfast.v1 import bus_pb2, records_pb2
 from holdfast.v1.methods import EventBus
 
-#: Brokers accept at most this many records with idempotency keys in one call.
-MAX_RECORDS = 1000
+#: One call carries at most this many records. Brokers accept 1,000, but each key can change a page of their
+#: data files, and they write all pages of a call in one commit, during which they send no heartbeats.
+MAX_RECORDS = 250
 #: A publish's timeout ends this many seconds after the deadline of its request, so that the caller gets the
 #: request's more exact error.
 _LAST_WORD = 0.5

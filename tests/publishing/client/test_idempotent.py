@@ -52,6 +52,14 @@ async def test_a_duplicate_gets_the_position_of_the_first_record() -> None:
         assert cluster.values("t") == [[b"1", b"3"]]
 
 
+async def test_a_call_has_no_more_keys_than_one_commit_should_write() -> None:
+    async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints) as bus:
+        await bus.create_topic("t")
+        acks = await asyncio.gather(*[bus.publish("t", b"v", idempotency_key=f"{n}") for n in range(600)])
+        assert cluster.calls == [250, 250, 100]
+        assert [ack.offset for ack in acks] == list(range(600))
+
+
 async def test_concurrent_publishes_share_calls_with_one_call_in_flight() -> None:
     async with FakeCluster() as cluster, holdfast.connect(cluster.endpoints, batch_bytes=1000) as bus:
         await bus.create_topic("t")
