@@ -483,7 +483,8 @@ class Engine:
         self._visible = journal.applied_index
         if settings.early_results:
             self._report(completed=requests)
-        if journal.needs_commit or store.is_scattered:
+        # After a turn that has applied entries, an append often follows, whose commit writes their pages too.
+        if journal.needs_commit or (not core.applied_entries and store.is_scattered):
             # The leader always flushes its own copy. A majority of followers would also make entries durable,
             # but relying on them does not raise throughput, and it worsens the tail latency.
             before = clock()

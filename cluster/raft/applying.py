@@ -62,7 +62,8 @@ class Applying(RaftParts):
         began = before = clock()
         until = began + self.settings.apply_time
         newest = None
-        while index < last and budget > 0 and before <= until:
+        # A scattered store must commit first, which the engine has it do in this turn or the next.
+        while index < last and budget > 0 and before <= until and not self.store.is_scattered:
             index += 1
             try:
                 command = journal.command(index)
@@ -98,8 +99,6 @@ class Applying(RaftParts):
             self.entry_apply_s = after - before
             before = after
             self.host.applied(index, term or 0, results)
-            if index < last and self.store.is_scattered:
-                break  # The engine commits at the end of this turn, and the next turn goes on.
         if newest is not None:
             self.host.caught_up(journal.keep_stamp(newest))
         self.apply_s += before - began

@@ -34,7 +34,7 @@ def test_a_backlog_of_entries_is_committed_whenever_the_store_is_scattered(monke
     for node in sim.nodes.values():
         counts = committed[node.store]
         assert node.values() == values
-        assert counts[-1] > 90
+        assert counts[-1] >= 90
         assert max(map(int.__sub__, counts[1:], counts)) == 10
 
 
