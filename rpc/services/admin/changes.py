@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import struct
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 
 from holdfast.cluster.change_trail import Place, read_trail
@@ -39,12 +40,9 @@ class ChangesService(Service):
         if len(request.page) not in (0, _PAGE.size):
             raise invalid("page", "page is not the `next_page` of a response")
         await self._node.catch_up(timeout)
-
-        def read() -> ListChangesResponse:
-            with self._store.read() as reader:
-                return _read_page(reader, request)
-
-        return await self._bridge.read_repaired(read, timeout)
+        # The trail is read backwards and a load looks forwards, so each change needs a load of its own.
+        read_page = partial(_read_page, request=request)
+        return await self._bridge.repairing(lambda: self._node.loading.look_up(read_page), timeout)
 
 
 def _read_page(r: Reader, request: ListChangesRequest) -> ListChangesResponse:
