@@ -602,9 +602,12 @@ def drop(w: Writer, topic_id: int, partition: int, limit: int, now_us: int = 0) 
     return True
 
 
-def scan_states(r: Reader, topic_id: int | None = None) -> Iterator[tuple[int, int, PartitionState]]:
-    """Yield ``(topic id, partition, state)`` for the partitions of one topic, or of all topics."""
-    start, stop = (b"", None) if topic_id is None else (_U32.pack(topic_id), _U32.pack(topic_id + 1))
+def scan_states(
+    r: Reader, topic_id: int | None = None, first: int = 0
+) -> Iterator[tuple[int, int, PartitionState]]:
+    """Yield ``(topic id, partition, state)`` for one topic's partitions from ``first`` on, or for all."""
+    start = b"" if topic_id is None else _PARTITION.pack(topic_id, first)
+    stop = None if topic_id is None else _U32.pack(topic_id + 1)
     for key, value in r.scan(Table.PARTITIONS, start, stop):
         topic, partition = _PARTITION.unpack(key)
         yield topic, partition, _decode_state(value)

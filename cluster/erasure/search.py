@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from hashlib import sha256
-from itertools import islice
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.compaction.draft import RewriteDraft
@@ -187,7 +186,7 @@ class Search:
     def _search_topic(self, reader: Reader, topic: TopicRow) -> bool:
         """Search a topic's partitions from the cursor on, and tell whether their end was reached."""
         cursor, progress = self.step.next, self._progress
-        for _, number, state in islice(partitions.scan_states(reader, topic.id), cursor.partition, None):
+        for _, number, state in partitions.scan_states(reader, topic.id, cursor.partition):
             if not cursor.offset and progress.after_index:
                 cursor.offset = partitions.offset_after(reader, topic.id, number, state, progress.after_index)
             cursor.offset = max(cursor.offset, state.start_offset)
