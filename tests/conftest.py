@@ -16,7 +16,7 @@ from holdfast.contexts.file import ContextFile
 # The programs that tests start must not inherit the variable, because they show what a user sees.
 with pytest.MonkeyPatch.context() as patch:
     patch.setenv("GRPC_VERBOSITY", "ERROR")
-    from .support import secure_mode, stalls
+    from .support import cold_mode, secure_mode, stalls
 
 pytest_plugins = [
     "tests.support.advice",
@@ -44,10 +44,13 @@ def pytest_sessionstart() -> None:
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(stalls)
     secure_mode.add_option(parser)
+    parser.addoption("--cold", action="store_true", help="let each call to a broker find all records cold")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     secure_mode.begin(config)
+    if config.getoption("--cold"):
+        config.pluginmanager.register(cold_mode.Plugin())
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
