@@ -1,6 +1,7 @@
 """A member begins no prefetched record that the leader would no longer send."""
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -10,6 +11,7 @@ from holdfast.cluster.delivery.group.shared import recalls
 from holdfast.cluster.delivery.partition import flow
 from holdfast.errors import FailedPreconditionError, UnavailableError
 from tests.groups.recall_kit import ALL, GOOD, play
+from tests.support.cold_mode import all_cold
 
 ORDERINGS = ("partition", "key", "none")
 MEMBERS = [*(("handler", each) for each in ORDERINGS), ("join", "partition")]
@@ -205,7 +207,8 @@ def test_every_receive_says_that_the_group_is_paused_and_acks_count(caplog):
     play(story)
 
 
-def test_a_new_leader_grants_the_claims_behind_erased_records_whose_skip_was_not_stored(monkeypatch):
+@pytest.mark.parametrize("rows", ["warm", "cold until the welcome", "cold until the hello"])
+def test_a_new_leader_grants_the_claims_behind_erased_records_whose_skip_was_not_stored(rows, monkeypatch):
     async def story(scene):
         await scene.start(None)
         await scene.bus.erase("t", "k0")
@@ -216,7 +219,12 @@ def test_a_new_leader_grants_the_claims_behind_erased_records_whose_skip_was_not
         await asyncio.sleep(3)
         assert await scene.finish() == ALL[1:]
 
-    play(story, nodes=3)
+    if rows == "cold until the welcome":
+        monkeypatch.setattr("holdfast.rpc.services.consume.subscribe.load_claimed_rows", lambda *_: None)
+    elif rows == "cold until the hello":  # The welcome then has no need to wait for the disk.
+        monkeypatch.setattr("holdfast.storage.views.waiting", lambda reader: reader)
+    with nullcontext() if rows == "warm" else all_cold():
+        play(story, nodes=3)
 
 
 @pytest.mark.parametrize(("key", "named"), [("k0", ("g",)), ("bad", ())], ids=["running", "prefetched"])

@@ -6,7 +6,8 @@ and so gets a new id in each process. Only a static member that returns without 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 
@@ -22,7 +23,7 @@ from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.common.offset_runs import Range, count
-from holdfast.storage import rewrites, views
+from holdfast.storage import rewrites, topics, views
 from holdfast.storage.batch_rows import IndexRow
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.partitions import load_batch, read_state
@@ -129,6 +130,20 @@ def claimed_keys(partitions: GroupPartitions, holding: Iterable[Held]) -> Callab
                     load_batch(reader, row)
 
     return load
+
+
+def load_claimed_rows(reader: Reader, holding: Sequence[Held]) -> None:
+    """Load the index rows among which a new leader will search for removed records between these claims."""
+    reader = views.raising_outline(reader)
+    with suppress(DamagedRowError):  # The group reports it when it reads these rows.
+        for held in holding:
+            topic = topics.find(reader, held.topic)
+            if topic and held.ranges and (state := read_state(reader, topic.id, held.partition)):
+                # The search also covers the offsets just before the first claim.
+                first = max(held.ranges[0][0] - 1, state.start_offset)
+                end = min(held.ranges[-1][0], state.rewrites.removed_below)
+                rows = rewrites.rows_between(reader, topic.id, held.partition, first, end)
+                deque(islice(rows, _MAX_LOADED // len(holding)), maxlen=0)
 
 
 def continue_calls(partitions: GroupPartitions, session: Session, now: float) -> None:

@@ -239,7 +239,7 @@ class Skipping:
 
         Suppose that offset 6 was erased, and the member claims 5 and 7. If the earlier leader has not stored
         that it skipped 6, the claim to 7 would be refused as out of order, and its call repeated. That still
-        happens if the rows are not in memory, because a welcome cannot wait.
+        happens if the rows are archived and not fetched, because a welcome cannot wait for the archive.
         """
         with suppress(NotLoadedError, DamagedRowError), self._state.context.read() as reader:
             state = partitions.read_state(reader, *flow.key)
@@ -247,7 +247,7 @@ class Skipping:
                 return
             first = max(flow.window.floor, state.start_offset)
             end = min(claims[-1][0], state.rewrites.removed_below, flow.cursor + flow.window_room, flow.stop)
-            rows = islice(rewrites.rows_between(reader, *flow.key, first, end), most)
+            rows = islice(rewrites.rows_between(views.waiting(reader), *flow.key, first, end), most)
             removed = (found for row in rows for found in rewrites.removed_ranges(row, first, end))
             unsettled = [found for each in removed for found in flow.window.open_ranges(*each)]
             if ranges := _without(unsettled, list(claims))[0]:
