@@ -214,7 +214,7 @@ async def test_an_invalid_repeat_is_not_stored_when_its_key_has_just_expired(
     await repeat()
     await test.advance(61)
     seen_by_check = iter(["the key has not expired yet", None])
-    monkeypatch.setattr(schema_check, "idempotency", SimpleNamespace(read=lambda *_: next(seen_by_check)))
+    monkeypatch.setattr(schema_check, "idempotency", SimpleNamespace(find=lambda *_: next(seen_by_check)))
     with pytest.raises(SchemaError):
         await repeat()
     assert await read(bus, "raw") == [BAD, GOOD]
