@@ -65,6 +65,7 @@ def join_by_column(
 
 def _join(rows: IndexColumns, batches: list[bytes]) -> tuple[IndexColumns, bytes]:
     """Join the first batches as far as their bytes allow it, and return their rows and the joined batch."""
+    rows = rows.first(len(batches))  # The batches end before the first cold one.
     # The index row of a single record has the record's event time, so no batch needs to be asked for it.
     if sum(rows.counts) == len(batches) > 0 and (data := join_singles(batches, rows.min_timestamps_us)):
         return rows, data
