@@ -120,9 +120,6 @@ class Loading:
         """Call a function that reads scattered local rows. If one is cold, call it again in a thread.
 
         ``read`` would begin anew for each of those rows. The function must use nothing but its reader.
-
-        Raises:
-            HoldfastError: as ``read``.
         """
 
         def attempt() -> _T:
@@ -132,9 +129,7 @@ class Loading:
         with suppress(NotLoadedError):
             return attempt()
         # This can take seconds, so it must not occupy a thread for which all readers queue.
-        with suppress(NotLoadedError):
-            return await asyncio.to_thread(attempt)
-        return await self.read(attempt)  # Only the event loop fetches a chunk of the archive.
+        return await asyncio.to_thread(attempt)
 
     def request(self, missing: Missing, wake: Callable[[], None]) -> HoldfastError | None:
         """Have something loaded, and call ``wake`` once when another read is worth trying.

@@ -6,8 +6,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from holdfast import GroupDefinition
+from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.runtime.loading import Loading
-from holdfast.storage import partitions
+from holdfast.storage import journal, partitions
+from holdfast.storage.damage import damaged_row
+from holdfast.storage.port import Table
 from tests.support.cold_mode import MAX_RESTARTS, all_cold
 from tests.support.secure_clients import secured
 
@@ -61,6 +64,25 @@ async def test_a_search_reads_each_change_of_a_cold_trail_once(bus, monkeypatch)
     assert [it.action for it in await bus.changes("billing")] == ["create topic"]
     assert len(reads) > MANY
     assert set(reads.values()) == {1}
+
+
+async def test_a_search_has_a_damaged_change_repaired_and_goes_on_in_a_thread(bus, monkeypatch):
+    def damaged(reader, row, **options):
+        batch = read_batch(reader, row, **options)
+        if row.base_offset == MANY - 5 and not repairs:
+            raise damaged_row(Table.JOURNAL, journal.row_key(row.log_index))
+        return batch
+
+    async def repair(self, damage, timeout, needed):
+        repairs.append(damage)
+        return True
+
+    await fill_trail(bus)
+    repairs, read_batch = [], partitions.read_batch
+    monkeypatch.setattr(partitions, "read_batch", damaged)
+    monkeypatch.setattr(EngineBridge, "repair", repair)
+    assert len(await bus.changes("traffic")) == MANY + 1
+    assert len(repairs) == 1
 
 
 async def test_a_read_that_restarts_for_each_change_is_noticed(cold, bus, monkeypatch):
