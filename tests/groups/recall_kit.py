@@ -21,7 +21,7 @@ class Scene:
     """Has the topic t and the group g, in which one failure makes a dead letter. Calls wait for ``gate``."""
 
     def __init__(self, stage, process, bus):
-        self.stage, self.bus, self._process = stage, bus, process
+        self.stage, self.bus, self.process = stage, bus, process
         self.begun, self.gate, self.tasks = [], asyncio.Event(), []
 
     async def start(self, way="handler", ordering="partition", group=None, **options):
@@ -43,7 +43,7 @@ class Scene:
         await self.gate.wait()
 
     async def _work(self, way, ordering, options):
-        async with self._process.client(OPTIONS) as bus:
+        async with self.process.client(OPTIONS) as bus:
             if way == "handler":
                 bus.subscriber("t", group="g", ordering=ordering, prefetch=100, **options)(self.handle)
                 await bus.run(signals=False)

@@ -42,6 +42,7 @@ from holdfast.client.handlers.scheduling.own_outcomes import comes_again
 from holdfast.client.handlers.scheduling.partition_ownership import PartitionOwnership
 from holdfast.client.handlers.scheduling.prefetch import Prefetch
 from holdfast.client.handlers.scheduling.queues import JobQueues
+from holdfast.client.handlers.scheduling.recalled import RecalledJobs
 from holdfast.client.handlers.scheduling.slots import Slots
 from holdfast.client.handlers.scheduling.verdicts import Verdicts, gone
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
@@ -110,6 +111,7 @@ class RunnerCore:
         "_phase",
         "_prefetch",
         "_queues",
+        "_recalled",
         "_skips",
         "_suspect",
         "_threaded",
@@ -170,6 +172,7 @@ class RunnerCore:
         #: The batch size, or None if the handler takes single records.
         self._batch = options.batch
         self._queues = JobQueues(options.ordering)
+        self._recalled = RecalledJobs()
         self.calls: dict[Call, None] = {}
         #: The number of records in calls that are not abandoned.
         self._working = 0
@@ -285,6 +288,7 @@ class RunnerCore:
                 # The member has lost this partition meanwhile. Only at-most-once records still arrive then.
                 self._settle(job, RELEASE, out)
             else:
+                self._recalled.restore(job, options.max_wait)
                 self._queues.add(job)
                 self._suspect = job if getattr(record[SUBSCRIPTION_FIELD], "is_suspect", False) else None
                 if self._is_replay:
@@ -418,6 +422,7 @@ class RunnerCore:
         for job in (*gone, *at_work):
             job.state = LOST
             break_run(job.record)
+            self._remember(job)
         out: list[Decision] = []
         if gone:
             self._steer(out, again=True)
@@ -439,14 +444,14 @@ class RunnerCore:
         return self._go_on(now, [])
 
     def recall(self, partitions: Iterable[PartitionId]) -> list[Decision]:
-        """Release the waiting records of partitions. A running batch that fails is released, not halved."""
+        """Release the waiting records of partitions, and those of a running batch if it fails."""
         out: list[Decision] = []
         for partition_id in partitions:
             for job in self._jobs_at_work():
                 if job.state is OPEN and job.record[:2] == partition_id:
-                    job.state = JobState.LEAVING
+                    job.state, job.is_recalled = JobState.LEAVING, True
             if not self._keeps:
-                self._release(self._queues.remove_partition(partition_id), out)
+                self._release(self._queues.recall(partition_id, self._options.max_wait), out)
         if out:
             self._steer(out, again=True)
         return out
@@ -620,10 +625,11 @@ class RunnerCore:
         for job in call.batch:
             if job in call.held or comes_again(job.record):
                 self._release(self._queues.drop_behind(job.queue_id), out)
-        self._release([job for job in call.batch if job.state is JobState.LEAVING], out)
+        leaving = [job for job in call.batch if job.state is JobState.LEAVING]
         back = [job for job in call.batch if job.state is OPEN and self._holds(job.record)]
-        for job in back if in_halves else ():
-            job.most, job.first_began = (len(back) + 1) // 2, call.first_began
+        for job in (*leaving, *back) if in_halves else ():
+            job.most, job.first_began = (len(leaving) + len(back) + 1) // 2, call.first_began
+        self._release(leaving, out)
         self._queues.put_back(call.batch, back)
 
     def _conclude(
@@ -666,7 +672,13 @@ class RunnerCore:
     def _release(self, jobs: Iterable[Job], out: list[Decision]) -> list[Decision]:
         for job in jobs:
             self._settle(job, RELEASE, out)
+            self._remember(job)
         return out
+
+    def _remember(self, job: Job) -> None:
+        """Keep the progress of a recalled job. It can leave twice, if a batch before it is released later."""
+        if job.is_recalled:
+            self._recalled.remember(job, self._capacity)
 
     # -- ending calls ------------------------------------------------------------------
 

@@ -32,7 +32,7 @@ class JobState(Enum):
 
     #: The record waits in a queue, or is part of a call.
     OPEN = auto()
-    #: The record's partition is moving to another member, so the record gets no further call here.
+    #: The record's partition is recalled or moving to another member, so this job gets no further call.
     LEAVING = auto()
     #: The broker has taken the record back, so no outcome is reported.
     LOST = auto()
@@ -71,6 +71,7 @@ class Job:
         "first_began",
         "handler",
         "is_counted",
+        "is_recalled",
         "most",
         "number",
         "queue_id",
@@ -78,7 +79,9 @@ class Job:
         "since",
         "skip",
         "state",
+        "turn",
         "verdict",
+        "waits_since",
     )
 
     def __init__(
@@ -95,6 +98,12 @@ class Job:
         self.state = OPEN
         #: The job's number in the order of arrival.
         self.number = 0
+        #: With ordering by partition, the partitions get a slot in the order of this number. 0 means none.
+        self.turn = 0
+        #: ``max_wait`` counts from this monotonic time, which a recall does not change, unlike ``since``.
+        self.waits_since = since
+        #: The record has been recalled, so it keeps its progress whenever it leaves and returns.
+        self.is_recalled = False
         #: If the job is retried in a half of its batch, the whole batch began at this monotonic time.
         self.first_began: float | None = None
         #: The outcome that the runner has decided on.

@@ -15,7 +15,7 @@ from holdfast.client.consuming.record_states import PartitionId
 from holdfast.client.handlers.scheduling.job import Job, QueueId
 from holdfast.client.model.types import Record
 
-_NUMBER = attrgetter("number")
+_NUMBER, _TURN, _WAITS_SINCE = attrgetter("number"), attrgetter("turn"), attrgetter("waits_since")
 
 
 class JobQueues:
@@ -34,7 +34,7 @@ class JobQueues:
         self._ready: deque[Job] = deque()
         #: The jobs that are held back until their partition's ``on_assigned`` has finished.
         self._closed: dict[PartitionId, list[Job]] = {}
-        self.waiting = self._added = self._hurried = 0
+        self.waiting = self._added = self._hurried = self._turns = 0
 
     def queue_id(self, record: Record) -> QueueId:
         """Return the id of a record's queue."""
@@ -70,12 +70,22 @@ class JobQueues:
                 return
         if job.queue_id not in self._busy:
             self._busy[job.queue_id] = None
-            self._ready.append(job)
+            if not self.by_partition:
+                self._ready.append(job)
+            elif job.turn:
+                insort(self._ready, job, key=_TURN)
+            else:
+                self._line_up(job)
             return
         behind = self._busy[job.queue_id]
         if behind is None:
             behind = self._busy[job.queue_id] = deque()
         behind.append(job)
+
+    def _line_up(self, job: Job) -> None:
+        """Make a partition's first job ready, behind those of all other partitions."""
+        job.turn = self._turns = self._turns + 1
+        self._ready.append(job)
 
     def __iter__(self) -> Iterator[Job]:
         """Yield the waiting jobs, in no particular order."""
@@ -111,7 +121,9 @@ class JobQueues:
             queue = self._busy[job.queue_id] or deque[Job]() if self.by_partition else self._ready
             here = len(queue) + 1 if self.by_partition else len(queue)
             full = size if job.handler is None else job.handler.options.batch or 1
-            if job.since + wait <= now or job.most < full or here >= full or job.number <= self._hurried:
+            if job.most < full or here >= full or job.number <= self._hurried:
+                break
+            if (job.waits_since if self.by_partition else self.oldest) + wait <= now:
                 break
         else:
             return []
@@ -132,8 +144,8 @@ class JobQueues:
 
     @property
     def oldest(self) -> float:
-        """Return the arrival time of the oldest ready job; there must be one."""
-        return min(job.since for job in self._ready) if self.by_partition else self._ready[0].since
+        """Return since when the oldest ready job has waited; there must be one."""
+        return float(min(map(_WAITS_SINCE, self._ready)))
 
     def put_back(self, batch: Sequence[Job], jobs: Sequence[Job]) -> None:
         """Put some jobs of a taken batch back at the front, and free the batch's other queues."""
@@ -155,7 +167,7 @@ class JobQueues:
             if not behind:
                 del self._busy[job.queue_id]
             elif self.by_partition:
-                self._ready.append(behind.popleft())
+                self._line_up(behind.popleft())
             else:
                 # Keep the order of arrival: if a lease lasts too long, brokers blame the oldest records.
                 insort(self._ready, behind.popleft(), key=_NUMBER)
@@ -196,6 +208,21 @@ class JobQueues:
     def remove_partition(self, partition: PartitionId) -> list[Job]:
         """Remove and return the jobs of a partition."""
         return self.remove(lambda job: job.record[:2] == partition, partition if self.by_partition else None)
+
+    def recall(self, partition: PartitionId, wait: float) -> list[Job]:
+        """Remove and return the jobs of a partition, each with its turn and its wait, for its return.
+
+        Args:
+            wait: the seconds that a record may wait for its batch to fill.
+        """
+        turn = next((job.turn for job in self._ready if job.queue_id == partition), 0)
+        jobs = self.remove_partition(partition)
+        for job in jobs:
+            # Each job gets the turn, because the first one may be the cancelled one.
+            job.is_recalled, job.turn = True, turn
+            if job.number <= self._hurried:
+                job.waits_since = min(job.waits_since, job.since - wait)
+        return jobs
 
     def remove(self, meant: Callable[[Job], bool], queue_id: QueueId | None) -> list[Job]:
         """Remove and return the matching jobs of one queue, or of all queues if ``queue_id`` is None."""
