@@ -16,6 +16,7 @@ from holdfast.storage.port import Reader, Table, Writer
 # An unlisted change: the kind, its log index and its number in that entry -> its time and its message.
 _UNLISTED = struct.Struct(">BQI")
 _TIME = struct.Struct(">q")
+MESSAGE_AT = _TIME.size
 # An annex: the kind, the id of the audit topic and the record's offset -> its message.
 _ANNEX = struct.Struct(">BIQ")
 _TOTALS_KEY = b"changes"

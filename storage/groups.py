@@ -16,6 +16,7 @@ from holdfast.storage.port import Reader, Table, Writer
 # definition. OFFSETS maps a flow key to the committed offset.
 _U32 = struct.Struct(">I")
 _DEFINED = struct.Struct(">IQ")
+DEFINITION_AT = _DEFINED.size
 _PARTITION = struct.Struct(">II")
 _OFFSET = struct.Struct(">q")
 

@@ -55,7 +55,7 @@ class Table(Enum):
     MARKS = "marks"  # idempotency.py: topic, digest of an idempotency key -> where its record is
     MARK_AGES = "mark_ages"  # idempotency.py: expiry, topic, digest
     CURSORS = "cursors"  # cursors.py: where sweeps stopped, and counts
-    CLUSTER = "cluster"  # configuration.py: about the cluster itself; empty at the first feature level
+    CLUSTER = "cluster"  # configuration.py, leaderships.py, state_hash.py: empty at the first feature level
     GRANTS = "grants"  # access.py: who may do what; empty below feature level 3, like the next two
     TOKENS = "tokens"  # access.py: id -> hash of the secret, identity, expiry
     TOKEN_AGES = "token_ages"  # access.py: expiry, id

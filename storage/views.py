@@ -13,7 +13,9 @@ from holdfast.storage.cold import ColdRead
 from holdfast.storage.port import ChunkSource, ColdGuard, Reader
 
 
-class _View:
+class View:
+    """Forwards the reads of a reader, at no cost for each read."""
+
     def __init__(self, r: Reader, source: ChunkSource | None, on_cold: ColdGuard | None) -> None:
         self.chunks, self.on_cold = source, on_cold
         self.is_cached, self.cached_rows, self.load = r.is_cached, r.cached_rows, r.load
@@ -24,7 +26,7 @@ class _View:
 
 def with_chunks(r: Reader, source: ChunkSource | None) -> Reader:
     """Return a view that takes archived rows from ``source``, and treats cold rows as ``r`` does."""
-    return r if r.chunks is source else cast(Reader, _View(r, source, r.on_cold))
+    return r if r.chunks is source else cast(Reader, View(r, source, r.on_cold))
 
 
 def waiting(r: Reader) -> Reader:
@@ -32,7 +34,7 @@ def waiting(r: Reader) -> Reader:
 
     It still raises ``NotLoadedError`` at a chunk that has not been fetched.
     """
-    return cast(Reader, _View(r, r.chunks, None))
+    return cast(Reader, View(r, r.chunks, None))
 
 
 def waiting_outline(r: Reader) -> Reader:
@@ -40,7 +42,7 @@ def waiting_outline(r: Reader) -> Reader:
 
     On an event loop, use it only for a few lookups, and otherwise use ``raising_outline``.
     """
-    return r if r.chunks is None and r.on_cold is None else cast(Reader, _View(r, None, None))
+    return r if r.chunks is None and r.on_cold is None else cast(Reader, View(r, None, None))
 
 
 def raising_outline(r: Reader) -> Reader:
@@ -57,4 +59,4 @@ def always_raising_outline(r: Reader) -> Reader:
     def refuse(cold: ColdRead) -> None:
         raise NotLoadedError(cold)
 
-    return cast(Reader, _View(r, None, refuse))
+    return cast(Reader, View(r, None, refuse))

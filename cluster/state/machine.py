@@ -15,10 +15,12 @@ from holdfast.cluster.ports import EventSink
 from holdfast.cluster.state.catalog import Catalog
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import OperationRefused
+from holdfast.cluster.state.hashing import HashingWriter
 from holdfast.cluster.state.later_fields import forget_later
 from holdfast.cluster.state.limits import StateLimits, limits_of
 from holdfast.cluster.state.operations import apply_op
 from holdfast.cluster.state.results import error_result
+from holdfast.common.feature_levels import STATE_HASHES
 from holdfast.errors import HoldfastError, InternalError, StorageError, StorageFullError
 from holdfast.storage.port import Writer
 from holdfast.v1 import log_pb2
@@ -97,8 +99,9 @@ class StateMachine:
             time_us, ops = decode_entry(entry)
         except StorageError as error:
             return Applied(_undecodable(entry, error))
+        hashing = HashingWriter(w) if level >= STATE_HASHES.level else None
         context = EntryContext(
-            w,
+            w if hashing is None else hashing.writer,
             index,
             level,
             # Rows cannot store times before 1970, so such a time becomes 0.
@@ -110,6 +113,8 @@ class StateMachine:
         )
         results = [self._apply_op(context, decoded, position) for position, decoded in enumerate(ops)]
         context.count_references()
+        if hashing is not None:
+            hashing.finish(index)
         return Applied(
             results,
             context.touched,

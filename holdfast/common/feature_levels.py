@@ -142,3 +142,5 @@ LATE_CALLERS = Feature(10, "waiting for the late acks of a caller needs")
 
 #: The idempotency keys of outboxes are stored in the order of their time.
 TIMED_KEYS = Feature(11, "storing keys in the order of their time needs")
+#: Each entry adds its rows to a hash of the state, which the brokers compare.
+STATE_HASHES = Feature(11, "comparing the brokers' states needs")

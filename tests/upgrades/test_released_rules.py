@@ -105,6 +105,23 @@ async def test_every_operation_gives_the_rows_of_the_release(released_level):
     _compare(ours, _apply_by(tree, histories).outcomes)
 
 
+async def test_the_hash_is_the_same_with_another_protobuf_and_another_order_of_sets():
+    # This checkout stands in for a release of its level, whose hashes the tests above compare as rows.
+    log = await record_log(LATEST)
+    histories = [History({}, log, _configuration(LATEST))]
+    histories += [_draw(LATEST, seed, SMALL if seed % 2 else {})[0] for seed in range(4)]
+    ours = applying.report(histories).outcomes
+    other = {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python", "PYTHONHASHSEED": "77"}
+    theirs = _apply_in(other, histories).outcomes
+    assert ours[0].changes != theirs[0].changes, "the workload stores no map whose bytes differ"
+    assert list(map(_hashes, ours)) == list(map(_hashes, theirs))
+    assert len(_hashes(ours[0])) > len(log) // 2
+
+
+def _hashes(outcome: Outcome) -> list[bytes | None]:
+    return [row[2] for change in outcome.changes for row in change.rows if row[:2] == ("cluster", b"hash")]
+
+
 def _compare(ours: list[Outcome], theirs: list[Outcome]) -> None:
     for history, (mine, expected) in enumerate(zip(ours, theirs, strict=True)):
         for number, (change, other) in enumerate(zip(mine.changes, expected.changes, strict=True)):
@@ -168,10 +185,14 @@ def _kinds(entry: bytes, change: Change) -> list[tuple[str, bool]]:
 
 
 def _apply_by(tree: Path, histories: list[History]) -> Report:
+    return _apply_in(released.environment(tree), histories)
+
+
+def _apply_in(environment: dict[str, str], histories: list[History]) -> Report:
     done = subprocess.run(
         [sys.executable, applying.__file__],
         input=msgspec.msgpack.encode(histories),
-        env=os.environ | released.environment(tree),
+        env=os.environ | environment,
         stdout=subprocess.PIPE,
         check=True,
         timeout=100,

@@ -72,7 +72,7 @@ async def _topics(test, bus):
 
 
 async def _replays(test, bus):
-    await bus.start_replay("again", "g", start="earliest")
+    await bus.start_replay("again", "g", start={0: 0, 1: 0})  # The stored row then holds a map.
     await bus.pause_replay("again")
     await bus.cancel_replay("again")
 
