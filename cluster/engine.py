@@ -129,6 +129,9 @@ class Engine:
         #: The number of transport events since the last turn that did any work.
         self._frames = 0
         self._standstill: tuple[Callable[[], None], float, float] | None = None
+        if self.core.divergence:
+            # Report that before the first turn, so that the broker admits no call in between.
+            self._report(self._requests)
 
     # -- any thread ------------------------------------------------------------
 
@@ -306,6 +309,7 @@ class Engine:
         )
         full = self._full or self._requests.storage_full
         fence = core.succession.fence
+        diverged = [peer.node_id for peer in list(core.followers.values()) if peer.member and peer.diverged]
         return EngineStatus(
             node_id=core.node_id,
             role=core.role,
@@ -318,7 +322,7 @@ class Engine:
             last_log_index=core.journal.last_index,
             durable_index=core.journal.durable_index,
             peers=peers,
-            accepting_writes=leader is not None and not full and self.failed is None,
+            accepting_writes=leader is not None and not (full or core.divergence) and self.failed is None,
             pending_proposals=self._requests.queue.outstanding,
             joining=core.rejoin.joining or not core.roster.has_joined,
             configuration=core.roster.configuration,
@@ -332,6 +336,8 @@ class Engine:
             refused_copies=core.newcomers.refused_copies(),
             parent_histories=() if fence else tuple(parent.history for parent in core.succession.parents),
             fence=fence,
+            state_difference=core.divergence or core.agreement.difference,
+            diverged=tuple(sorted([core.node_id, *diverged] if core.divergence else diverged)),
             missing_links=core.roster.missing_links(),
             waits_for_founding=core.rejoin.waits_for_founding,
             transfer_aborted=core.hand_over.is_aborted,
@@ -524,7 +530,7 @@ class Engine:
         completed.visible(self._visible)
         ended = completed.take_completed() + core.repair.take_ended() + core.changes.take_ended()
         ended += core.founding.take_ended()
-        state = (self._visible, core.term, core.role, core.leader_id)
+        state = (self._visible, core.term, core.role, core.leader_id, core.divergence)
         if ended or state != self._delivered:
             self._delivered = state
             touched: frozenset[tuple[int, int]] = frozenset()
@@ -553,7 +559,7 @@ class Engine:
             groups,
             core.access_index,
             core.journal.history,
-            core.succession.fence,
+            core.succession.fence or core.divergence,
         )
 
     def _check_room(self, now: float) -> None:

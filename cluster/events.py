@@ -200,6 +200,14 @@ class SnapshotInstalled:
 
 
 @dataclass(frozen=True, slots=True)
+class StatesDiffer:
+    """Reports that brokers' states differ at a log index, and whether a majority has outvoted this node."""
+
+    index: int
+    has_diverged: bool
+
+
+@dataclass(frozen=True, slots=True)
 class DamageFound:
     """Reports a damaged row, which is not served. If it is ``repairable``, other nodes are asked for it."""
 

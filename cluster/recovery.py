@@ -12,7 +12,7 @@ from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, LATEST, level, mark_store
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import StorageError
-from holdfast.storage import configuration, incarnation, journal, rejoin_state
+from holdfast.storage import configuration, incarnation, journal, rejoin_state, state_hash
 from holdfast.storage.configuration import StoredConfiguration
 from holdfast.storage.incarnation import Incarnation
 from holdfast.storage.port import Reader, Writer
@@ -90,12 +90,33 @@ def append_history(w: Writer, own: Member, alone: Configuration) -> None:
     term = journal.verified_term(w, meta.last_index)
     if term is None:
         raise StorageError(f"log entry {meta.last_index} has no term")
+    if state_hash.diverged_at(w):
+        _accept_state(w, meta)
     index = meta.last_index + 1
     journal.append(w, index, term, journal.EntryKind.CONFIGURATION, alone.encode())
     configuration.write_notes(w, [*notes, StoredConfiguration(index, alone.encode())])
     # Declare the entry committed, so that a leader of the old history cannot truncate it.
     journal.set_commit(w, index)
     _begin(w, own, alone.level)
+
+
+def _accept_state(w: Writer, meta: journal.RaftMeta) -> None:
+    """Make a state that has diverged the state of the new history."""
+    state_hash.clear_diverged(w)
+    # A new broker must copy this state. From the applied log, it would compute another one.
+    journal.trim_to(w, meta.applied_index, journal.verified_term(w, meta.applied_index) or 0, limit=0)
+
+
+def warn_of_divergence(r: Reader, node_id: str) -> str:
+    """Return the warning for a recovery or a promotion of a diverged directory; empty for any other."""
+    index = state_hash.diverged_at(r)
+    return (
+        f"warning: the state of {node_id} differed from that of a majority of the voters at log entry "
+        f"{index}. It may lack or repeat records, hold erased ones, or make groups skip records. Prefer "
+        "another broker's directory or a backup; if you continue, this state becomes the cluster's"
+        if index
+        else ""
+    )
 
 
 def begin_history(w: Writer, own: Member, history: bytes, index: int, *, min_term: int = 0) -> None:

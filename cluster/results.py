@@ -195,6 +195,10 @@ class EngineStatus:
     parent_histories: tuple[bytes, ...] = ()
     #: This says why the node is fenced after a promotion, or is empty if the node is not fenced.
     fence: str = ""
+    #: This describes a difference between the brokers' states that concerns this node, and the cure.
+    state_difference: str = ""
+    #: The members, perhaps including this node, that are known to have diverged from a majority.
+    diverged: tuple[str, ...] = ()
     #: The leader reaches these voters, but this node has no link to them.
     missing_links: tuple[str, ...] = ()
     #: If true, the node is empty, knows no cluster, and may found one only at an operator's request.

@@ -16,6 +16,14 @@ START_OVER = (
     "data, restore a backup"
 )
 
+#: The advice for a broker whose state has diverged. Its directory may hold the only trace of the cause.
+MOVE_ASIDE = (
+    "stop this broker. If `holdfast cluster status` then still shows a leader, move its data directory aside "
+    "and start it with an empty one, with --join unless it has the setting `members`: it copies the others' "
+    "data. Keep the old directory until you know the cause, which is a damaged disk or a bug in Holdfast. "
+    "Without a leader, keep the directory in its place and start all brokers"
+)
+
 #: Rows of these tables can be repaired from another replica; ``cluster/raft/repair.py`` says when.
 _REPAIRABLE = frozenset((Table.JOURNAL, Table.INDEX))
 

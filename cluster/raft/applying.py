@@ -25,7 +25,7 @@ class Applying(RaftParts):
         if self.roster.holds_at == applied + 1 and not self.leader_commit:
             return False
         return self._SyncObj__raftCommitIndex > applied and not (
-            self.repair.blocks(applied + 1) or self.disk_reads.blocks_applying
+            self.repair.blocks(applied + 1) or self.disk_reads.blocks_applying or self.divergence
         )
 
     def _cap_commit(self) -> None:
@@ -54,7 +54,7 @@ class Applying(RaftParts):
             self._cap_commit()
         index = self._SyncObj__raftLastApplied
         last = min(self._SyncObj__raftCommitIndex, index + self.settings.apply_entries)
-        if index >= last or self.disk_reads.blocks_applying:
+        if index >= last or self.disk_reads.blocks_applying or self.divergence:
             return False
         journal = self.journal
         budget = self.settings.apply_bytes
@@ -99,6 +99,9 @@ class Applying(RaftParts):
             self.entry_apply_s = after - before
             before = after
             self.host.applied(index, term or 0, results)
+            self.agreement.applied(index)
+            if self.divergence:
+                break
         if newest is not None:
             self.host.caught_up(journal.keep_stamp(newest))
         self.apply_s += before - began
@@ -180,6 +183,7 @@ class Applying(RaftParts):
             raise InternalError("the snapshot changed this broker's term")
         self.machine.reset()
         self.repair.replaced()
+        self.agreement.replaced()
         self.topics_index = self.access_index = self.journal.applied_index
         self._SyncObj__raftLastApplied = self.journal.applied_index
         self._SyncObj__raftCommitIndex = self.journal.getRaftCommitIndex()

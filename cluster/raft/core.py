@@ -34,6 +34,7 @@ from holdfast.cluster.raft.adapter import (
     configuration,
     rebind,
 )
+from holdfast.cluster.raft.agreement import Agreement
 from holdfast.cluster.raft.applying import Applying
 from holdfast.cluster.raft.cures import Cures
 from holdfast.cluster.raft.disk_reads import DiskReads
@@ -134,9 +135,12 @@ class RaftCore(Following, Leading, Voting, Applying):
         )
         self.departures = Departures(self, roster, self.released_peers, self.greeting)
         self.repair = Repair(self, roster)
+        self.agreement = Agreement(self, roster, self.repair)
         self.snapshots = Snapshots(self, self.rejoin, self.hand_over, self.repair, replication=self)
         self.trimming = Trimming(self, self.snapshots)
-        self.shipper = Shipper(self, roster, self.departures, self.repair, self.snapshots, self.trimming)
+        self.shipper = Shipper(
+            self, roster, self.departures, self.repair, self.agreement, self.snapshots, self.trimming
+        )
         self.lag_meter = LagMeter(self, roster)
         self.pre_vote = PreVote(settings, rng)
         #: The result of the engine's last check of free space; see ``RaftState``.
@@ -226,8 +230,8 @@ class RaftCore(Following, Leading, Voting, Applying):
             return now
         if self.rejoin.joining:
             return self.rejoin.next_wakeup()
-        if not self.roster.votes:
-            return now + self.settings.election_min  # A node without a vote never starts an election.
+        if not self.roster.votes or self.divergence:
+            return now + self.settings.election_min  # Such a node never starts an election.
         due = self._SyncObj__raftElectionDeadline
         if due <= now and self.pre_vote.retry_at > now:
             return self.pre_vote.retry_at
@@ -308,7 +312,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         follower.connected = True
         follower.connected_at = follower.silent_since = now
         follower.hello = event.hello
-        follower.joining = event.hello.joining
+        follower.joining, follower.diverged = event.hello.joining, event.hello.diverged
         self.greeting.met(event.hello, event.boot_id)
         self.histories.note_linked(event.node_id)
         self.versions.note_linked(event.node_id)
@@ -376,17 +380,26 @@ class RaftCore(Following, Leading, Voting, Applying):
         """Run elections, then commit, apply, append and send entries."""
         self._commit_floor = self._SyncObj__raftCommitIndex
         if self.succession.tick(self.clock.monotonic()):
-            # A promotion has ended this node's history. A new term makes it step down or forget its leader.
-            self._adopt_term(Follower(PeerNode(self.node_id)), self.term + 1)
+            self._leave_term()  # A promotion has ended this node's history.
             self.snapshots.stop_receiving()
         self.rejoin.tick(self.clock.monotonic())
         self.repair.tick(self.clock.monotonic())
         self._stock_tick(0.0)
+        if self.divergence:
+            if self.leading:
+                # Do not wait for a successor to catch up, because each answer of this leader may be wrong.
+                self.hand_over.send_timeout_now()
+                self._leave_term()
+            self.agreement.tick(self.clock.monotonic())
         leader = self.leader_id
         if leader != self._announced_leader:
             self._announced_leader = leader
             if self.emit is not None:
                 self.emit(events.LeaderChanged(self.term, leader))
+
+    def _leave_term(self) -> None:
+        """Begin a new term, which makes this node step down or forget its leader."""
+        self._adopt_term(Follower(PeerNode(self.node_id)), self.term + 1)
 
     def _checkCommandsToApply(self) -> None:
         """Append waiting operations and send them. PySyncObj calls this after it commits and applies."""

@@ -33,6 +33,7 @@ class Follower:
         "damage",
         "decisive_index",
         "disconnected_at",
+        "diverged",
         "flush_us",
         "has_replied",
         "hello",
@@ -105,6 +106,8 @@ class Follower:
         self.joining = False
         #: The damage that the peer has reported in its last reply to this node as leader.
         self.damage = peer_pb2.DAMAGE_UNSPECIFIED
+        #: The peer has said, in its last handshake or since then, that a majority contradicts its state.
+        self.diverged = False
         self.paused_until = 0.0
         self.inflight: deque[tuple[int, int]] = deque()
         self.reset()

@@ -40,6 +40,8 @@ class Following(RaftParts):
         if fault is not None:
             self._drop(follower.node_id, fault)
             return
+        if append.HasField("check"):
+            self.agreement.hear(append.check)
         journal = self.journal
         if (
             not append.entries
@@ -108,6 +110,7 @@ class Following(RaftParts):
             flush_us=self.flush_us,
             rest_s=self.rest_s,
         )
+        self.agreement.complete(reply.append_reply)
         self.sender.hold(follower.node_id, reply, ack=verdict.success)
 
     def _knows_configurations(self, append: peer_pb2.AppendEntries, commands: Sequence[bytes]) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from holdfast.cluster.raft.agreement import Agreement
 from holdfast.cluster.raft.election import PreVote
 from holdfast.cluster.raft.lag_meter import LagMeter
 from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
@@ -44,6 +45,7 @@ class RaftParts(RaftState):
     founding: Founding
     departures: Departures
     repair: Repair
+    agreement: Agreement
     snapshots: Snapshots
     trimming: Trimming
     shipper: Shipper

@@ -16,7 +16,8 @@ Other rows can change with every entry, so a replica at another log index cannot
 mend a table's structure. A row with a damaged key looks absent, so the node's state may part from that of its
 peers without any error. Therefore the node exits as soon as it is spared (``membership/sparing.py``). It
 stores that verdict, because the scrub may need hours to find the row again after a restart. Applying stops
-at once if it needs such a row, and so does a leader with peers.
+at once if it needs such a row, and so does a leader with peers. A node whose state has diverged
+(``agreement.py``) exits by the same rule.
 
 A damaged entry above the commit index is not dropped. A leader may have counted this node's ack, so voting
 as if the entry were missing could lose it. The node keeps the entry's index and term, neither serves nor
@@ -66,6 +67,12 @@ _STAYS = (
     "would lack a majority or an intact copy. It may give wrong answers, so start every broker that is down, "
     "and follow the advice of each broker that exits with damage. This broker exits as soon as the others "
     "can do without it. If every voter logs this line, restore a backup"
+)
+
+_STAYS_DIVERGED = (
+    "this broker keeps running, but only votes and stores the log. Keep its disk: without it, the other "
+    "voters would lack a majority. Start every broker that is down. This broker exits as soon as the others "
+    "can do without it, and then names the cure"
 )
 
 _Key = tuple[Table, bytes]
@@ -119,8 +126,8 @@ class Repair:
         #: The first damage that cannot be repaired, and whether this process has stored it.
         self._fatal: DamagedRowError | None = None
         self._is_stored = False
-        #: If this node still runs with that damage at this time, it logs why.
-        self._explains_at = math.inf
+        #: If this node still runs with such damage at this time, it logs why. It is None without damage.
+        self._explains_at: float | None = None
         with core.store.read() as reader:
             if (stored := reader.get(Table.META, rows.DAMAGE_KEY)) is not None:
                 self.report(DamagedRowError(Table.META, b"", stored.decode()))
@@ -230,8 +237,9 @@ class Repair:
                 self._ended.append(Completed(token, None, _unrepaired(damage), 0))
             else:
                 wanted.waiting.append((token, deadline))
-        if self._fatal is not None and core.followers:
-            self._exit_unless_needed(self._fatal, now)
+        fatal = StorageError(core.divergence) if core.divergence else self._fatal
+        if fatal is not None and core.followers:
+            self._exit_unless_needed(fatal, now)
         if not self._wanted:
             return
         if core.leading and not self._led:
@@ -249,21 +257,22 @@ class Repair:
                 wanted.waiting = [item for item in wanted.waiting if item[1] > now]
                 self._end(late, StorageError("the damaged row was not repaired in time"))
 
-    def _exit_unless_needed(self, damage: DamagedRowError, now: float) -> None:
+    def _exit_unless_needed(self, fatal: StorageError, now: float) -> None:
         """Store the verdict on this node's data, and raise it unless the majority needs this node."""
         core = self._core
-        if not self._is_stored:
+        if self._fatal is not None and not self._is_stored:
             self._is_stored = True
-            core.store.writer().put(Table.META, rows.DAMAGE_KEY, str(damage).encode())
+            core.store.writer().put(Table.META, rows.DAMAGE_KEY, str(self._fatal).encode())
             core.persist_store()
+        if self._explains_at is None:
             core.damage = core.damage or peer_pb2.DAMAGE_FOUND
             # Leave time for an election and the leader's choice, so that a node gives only one advice.
             self._explains_at = now + 2 * core.settings.election_max
         if is_spared(core, self._roster):
-            raise damage
+            raise fatal
         if now >= self._explains_at:
             self._explains_at = math.inf
-            logger.error(_STAYS)
+            logger.error(_STAYS_DIVERGED if core.divergence else _STAYS)
 
     def _ask(self, wanted: _Wanted, now: float) -> None:
         core = self._core
@@ -351,7 +360,8 @@ class Repair:
         request = frame.row_request
         reply = peer_pb2.RowReply(id=request.id)
         try:
-            if request.index_key:
+            # A diverged node's index rows are not the peer's, and their absence proves nothing.
+            if request.index_key and not core.divergence:
                 row = core.store.writer().get(Table.INDEX, request.index_key)
                 if row is not None:
                     reply.found = True
@@ -502,7 +512,7 @@ class Repair:
         for wanted in list(self._wanted.values()):
             self._done(wanted)
         self._hopeless.clear()
-        self._fatal, self._is_stored = None, False
+        self._fatal, self._is_stored, self._explains_at = None, False, None
         self._core.damage = peer_pb2.DAMAGE_UNSPECIFIED
 
 

@@ -111,6 +111,8 @@ class EngineSettings:
     auto_found: bool = True
     #: The log's feature level may rise up to this value. Changes of members need level 2.
     max_level: int = FIRST
+    #: The version of this program. Brokers outvote each other's states only while all have the same.
+    release: str = ""
     #: The feature level rises this long after the last member's upgrade. Until then, a rollback is possible.
     upgrade_wait: float = 24 * 3600.0
 

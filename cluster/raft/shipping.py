@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from copy import copy
 from typing import NamedTuple
 
+from holdfast.cluster.raft.agreement import Agreement
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership.departures import Departures
 from holdfast.cluster.raft.membership.roster import Roster
@@ -21,6 +22,7 @@ from holdfast.cluster.raft.snapshots import Snapshots
 from holdfast.cluster.raft.state import RaftState
 from holdfast.cluster.raft.trimming import Trimming
 from holdfast.storage.damage import DamagedRowError
+from holdfast.v1.peer_pb2 import StateCheck
 
 
 class _Made(NamedTuple):
@@ -41,6 +43,7 @@ class Shipper:
         roster: Roster,
         departures: Departures,
         repair: Repair,
+        agreement: Agreement,
         snapshots: Snapshots,
         trimming: Trimming,
     ) -> None:
@@ -48,6 +51,7 @@ class Shipper:
         self._roster = roster
         self._departures = departures
         self._repair = repair
+        self._agreement = agreement
         self._snapshots = snapshots
         self._trimming = trimming
         #: If this is set, every follower gets a message even if there are no new entries.
@@ -59,6 +63,8 @@ class Shipper:
         self._last = 0
         #: The voters that this leader did not reach at the last heartbeat.
         self._absent: list[str] = []
+        #: The frames of a heartbeat's turn carry this check of the states. Other frames carry none.
+        self._check: StateCheck | None = None
 
     def next_wakeup(self) -> float | None:
         """Return when a commit index or a batch that was held back has to go out."""
@@ -80,6 +86,7 @@ class Shipper:
         if beat:
             self._absent = [f.node_id for f in self._roster.voters if not f.connected or core.is_silent(f)]
             core.leader_spared = choose_spared(core, self._roster)
+        self._check = self._agreement.next_check(now) if beat else None
         since = self._commit_since
         # With batching on, the pacer decides which followers may wait. All other followers get the commit
         # index at once.
@@ -115,7 +122,10 @@ class Shipper:
                 continue
             next_index = core.next_index(follower)
             if next_index <= core.journal.base_index:
-                self._snapshots.feed(follower, now, beat)
+                if not self._keeps_its_state(follower):
+                    self._snapshots.feed(follower, now, beat)
+                elif beat:
+                    self.send_heartbeat(follower, core.journal.base_index + 1, 0)
                 continue
             self._snapshots.not_needed(follower)
             if follower.standby and not beat and not follower.can_send(core.settings):
@@ -129,6 +139,15 @@ class Shipper:
             if next_index <= last or follower.sent_commit < core.commit_index:
                 self._pacer.note_update(follower, now)
         return prompt, paced
+
+    def _keeps_its_state(self, follower: Follower) -> bool:
+        """Tell whether a diverged follower gets no snapshot, which would delete what its operator may need.
+
+        It gets one only if the majority cannot do without it. Otherwise a heartbeat tells it to exit.
+        """
+        if not follower.diverged:
+            return False
+        return not follower.has_replied or follower.node_id in choose_spared(self._core, self._roster)
 
     def _wants(self, follower: Follower, last: int, now: float) -> bool:
         """Tell whether a follower lacks entries that can be sent to it now."""
@@ -231,9 +250,14 @@ class Shipper:
             apart=apart,
         )
         frame.append.quorum_full = core.quorum_full
-        frame.append.rest_s = core.rest_s
+        self._complete(frame)
         commands = [entry[0].data for entry in entries] if apart else ()
         return _Made(frame, commands, entries[-1][1], size + 32 * len(entries))
+
+    def _complete(self, frame: PeerFrame) -> None:
+        frame.append.rest_s = self._core.rest_s
+        if self._check is not None:
+            frame.append.check.CopyFrom(self._check)
 
     def send_heartbeat(self, follower: Follower, next_index: int, commit: int, pause_ms: int = 0) -> None:
         """Send a follower an append without entries, which carries the commit index."""
@@ -248,7 +272,7 @@ class Shipper:
             absent=self._absent,
             spared=core.leader_spared,
         )
-        frame.append.rest_s = core.rest_s
+        self._complete(frame)
         if pause_ms:
             frame.append.pause_ms = pause_ms
         core.with_leaderships(follower, frame)

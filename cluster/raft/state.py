@@ -100,6 +100,8 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     leader_spared: tuple[str, ...] = ()
     #: This says whether this node has damage that no replica can repair.
     damage: Damage = DAMAGE_UNSPECIFIED
+    #: This is the verdict that a majority contradicts this node's state, or empty; see ``agreement.py``.
+    divergence: str = ""
     #: This node's usual flush in microseconds, or 0 while it is unknown.
     flush_us: int = 0
     #: Until this time, no leader hands over because of a slow disk. ``rest_s`` is what peers are told of it.

@@ -32,7 +32,7 @@ class Voting(RaftParts):
         """Tell PySyncObj, whose election deadline has passed, whether it may stand (fault 21)."""
         self._leader_silent = True
         self._transfer_asked = self._SyncObj__transferInProgress
-        if self.rejoin.joining or not self.roster.votes:
+        if self.rejoin.joining or not self.roster.votes or self.divergence:
             return False
         if self.roster.alone or self._transfer_asked:
             return True

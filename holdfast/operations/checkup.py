@@ -41,7 +41,7 @@ from holdfast.operations.outboxes import of_outboxes
 from holdfast.operations.pauses import LONG_PAUSE, of_long_pauses, pauses_of
 from holdfast.operations.readings import of_readings
 from holdfast.operations.refused_publishes import of_refused_publishes
-from holdfast.operations.replicas import compare_replicas, of_digests
+from holdfast.operations.replicas import compare_replicas, of_digests, of_states
 from holdfast.operations.saturation import is_leader_silent, of_saturation
 from holdfast.operations.sites import of_sites
 from holdfast.text.shell import command
@@ -133,7 +133,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
     found = [*findings.of_cluster(health, activity, expiry, now, is_leader_silent=is_silent)]
     differences, uncompared = await checks.digests(health) if whole else ([], "")
-    found += [*differences, *findings.of_replication(health)]
+    found += [*of_states(health), *differences, *findings.of_replication(health)]
     found += islice(findings.of_last_tokens(tokens, expiry, now), limit)
     found += of_space(health, activity, space)
     found += [
@@ -276,8 +276,8 @@ class _Checks:
         """
         if len(health.brokers) == 1:
             return [], ""
-        if any(each.info is None or each.role == "joining" for each in health.brokers):
-            return [], "a broker is down or catching up"
+        if any(each.info is None or each.role in ("joining", "diverged") for each in health.brokers):
+            return [], "not every broker serves its data"
         try:
             return list(of_digests(await compare_replicas(self._bus, "", _DIGESTS_SECONDS, rounds=2))), ""
         except PermissionDeniedError:

@@ -129,8 +129,8 @@ def of_cluster(
     for broker in health.brokers:
         if is_leader_silent and broker.node_id == health.leader_id:
             continue
-        # Skip the unfenced brokers of a lost site, because the finding "unfenced" reports them.
-        if broker.info is None and broker.node_id not in health.info.unfenced:
+        # Skip the unfenced brokers of a lost site and the diverged ones, which have their own findings.
+        if broker.info is None and broker.node_id not in (*health.info.unfenced, *diverged_brokers(health)):
             risk = " The next failure stops writes." if health.may_fail == 0 else ""
             advice = f"Start it again at {broker.address}, or replace it if its disk is lost.{risk}"
             yield Finding(
@@ -143,6 +143,12 @@ def of_cluster(
         )
         yield Finding("elections", "warn", f"There were {recent} elections in the last hour", advice)
     yield from _of_expiry(expiry, now)
+
+
+def diverged_brokers(health: ClusterHealth) -> list[str]:
+    """List the brokers whose state has diverged. A peer's word counts only for one that does not answer."""
+    named = {node_id for broker in health.brokers if broker.info for node_id in broker.info.diverged}
+    return [it.node_id for it in health.brokers if it.node_id in (it.info.diverged if it.info else named)]
 
 
 def _of_expiry(expiry: Expiry | None, now: datetime) -> Iterator[Finding]:

@@ -1,4 +1,4 @@
-"""Compares the brokers' copies of each partition by their stored digests, without reading records.
+"""Reports differences between the brokers' states, and compares their stored digests of each partition.
 
 The brokers answer at different moments, so a partition that is being written has different digests even on
 healthy brokers. Copies *differ* only if their digests belong to the same log index:
@@ -16,14 +16,18 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
-from holdfast import Client, PartitionDigest
-from holdfast.operations.findings import Finding
+from holdfast import Client, ClusterHealth, PartitionDigest
+from holdfast.operations.findings import Finding, diverged_brokers
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 
 Verdict = Literal["equal", "differ", "busy"]
 
 _ROUNDS = 5
+_REFILL = (
+    "To refill a broker, stop it, and check that `holdfast cluster status` still shows a leader. Move its "
+    "data directory aside, and start it with an empty one, with --join unless it has the setting `members`."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,11 +82,7 @@ class DigestView:
             if 2 * count > len(self.nodes)
             else "No majority agrees, so choose the broker to keep, let it lead, and refill the others"
         )
-        return (
-            f"{which}. To refill a broker, stop it, and check that `{command('cluster status')}` still shows "
-            "a leader. Move its data directory aside, and start it with an empty one, with --join unless it "
-            "has the setting `members`."
-        )
+        return f"{which}. {_REFILL}"
 
 
 async def compare_replicas(bus: Client, topic: str, timeout: float, rounds: int = _ROUNDS) -> DigestView:
@@ -114,6 +114,19 @@ def of_digests(view: DigestView) -> Iterator[Finding]:
             f"such as partition {first.partition} of {first.topic}"
         )
         yield Finding("digests_differ", "bad", title, view.cure(), command=command("cluster digest"))
+
+
+def of_states(health: ClusterHealth) -> Iterator[Finding]:
+    """Yield the findings about differences that the brokers have noticed by their hashes."""
+    status = command("cluster status")
+    for node_id in diverged_brokers(health):
+        title = f"The state of broker {node_id} differs from that of the majority"
+        advice = f"It serves no clients. Start every other broker that is down, and then refill it. {_REFILL}"
+        yield Finding("diverged", "bad", title, advice, command=status)
+    for broker in health.brokers:
+        if broker.info and (text := broker.info.state_difference) and broker.role != "diverged":
+            title = f"Broker {broker.node_id} reports that the brokers' states differ"
+            yield Finding("states_differ", "bad", title, f"{text[0].upper()}{text[1:]}.", command=status)
 
 
 def digest_text(part: PartitionDigest) -> str:

@@ -64,7 +64,7 @@ class PeerFrame(_message.Message):
     def __init__(self, term: _Optional[int] = ..., boot_id: _Optional[int] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., append: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., forward_request: _Optional[_Union[ForwardRequest, _Mapping]] = ..., forward_reply: _Optional[_Union[ForwardReply, _Mapping]] = ..., read_index_request: _Optional[_Union[ReadIndexRequest, _Mapping]] = ..., read_index_reply: _Optional[_Union[ReadIndexReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., forward_requests: _Optional[_Union[ForwardRequests, _Mapping]] = ..., forward_replies: _Optional[_Union[ForwardReplies, _Mapping]] = ..., join_query: _Optional[_Union[JoinQuery, _Mapping]] = ..., join_reply: _Optional[_Union[JoinReply, _Mapping]] = ..., row_request: _Optional[_Union[RowRequest, _Mapping]] = ..., row_reply: _Optional[_Union[RowReply, _Mapping]] = ..., leaderships: _Optional[bytes] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol_version", "cluster_id", "node_id", "software_version", "client_address", "max_level", "directory", "starts", "history", "configuration_index", "made_at_level", "refusal", "last_index", "peer_address", "joining", "tls", "term", "commit_index", "site", "parents", "fenced", "leaderships", "committed_index", "has_leader")
+    __slots__ = ("protocol_version", "cluster_id", "node_id", "software_version", "client_address", "max_level", "directory", "starts", "history", "configuration_index", "made_at_level", "refusal", "last_index", "peer_address", "joining", "tls", "term", "commit_index", "site", "parents", "fenced", "leaderships", "committed_index", "has_leader", "diverged")
     PROTOCOL_VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -89,6 +89,7 @@ class Hello(_message.Message):
     LEADERSHIPS_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_INDEX_FIELD_NUMBER: _ClassVar[int]
     HAS_LEADER_FIELD_NUMBER: _ClassVar[int]
+    DIVERGED_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
     cluster_id: str
     node_id: str
@@ -113,7 +114,8 @@ class Hello(_message.Message):
     leaderships: bytes
     committed_index: int
     has_leader: bool
-    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., software_version: _Optional[str] = ..., client_address: _Optional[str] = ..., max_level: _Optional[int] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., history: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., made_at_level: _Optional[int] = ..., refusal: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., last_index: _Optional[int] = ..., peer_address: _Optional[str] = ..., joining: bool = ..., tls: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., site: _Optional[str] = ..., parents: _Optional[_Iterable[_Union[_log_pb2.ParentHistory, _Mapping]]] = ..., fenced: bool = ..., leaderships: _Optional[bytes] = ..., committed_index: _Optional[int] = ..., has_leader: bool = ...) -> None: ...
+    diverged: bool
+    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., software_version: _Optional[str] = ..., client_address: _Optional[str] = ..., max_level: _Optional[int] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., history: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., made_at_level: _Optional[int] = ..., refusal: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., last_index: _Optional[int] = ..., peer_address: _Optional[str] = ..., joining: bool = ..., tls: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., site: _Optional[str] = ..., parents: _Optional[_Iterable[_Union[_log_pb2.ParentHistory, _Mapping]]] = ..., fenced: bool = ..., leaderships: _Optional[bytes] = ..., committed_index: _Optional[int] = ..., has_leader: bool = ..., diverged: bool = ...) -> None: ...
 
 class LogEntry(_message.Message):
     __slots__ = ("index", "term", "command", "kind")
@@ -128,7 +130,7 @@ class LogEntry(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., command: _Optional[bytes] = ..., kind: _Optional[int] = ...) -> None: ...
 
 class AppendEntries(_message.Message):
-    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index", "quorum_full", "absent", "spared", "rest_s")
+    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "pause_ms", "standby_index", "quorum_full", "absent", "spared", "rest_s", "check")
     PREV_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREV_TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -140,6 +142,7 @@ class AppendEntries(_message.Message):
     ABSENT_FIELD_NUMBER: _ClassVar[int]
     SPARED_FIELD_NUMBER: _ClassVar[int]
     REST_S_FIELD_NUMBER: _ClassVar[int]
+    CHECK_FIELD_NUMBER: _ClassVar[int]
     prev_index: int
     prev_term: int
     commit_index: int
@@ -151,10 +154,37 @@ class AppendEntries(_message.Message):
     absent: _containers.RepeatedScalarFieldContainer[str]
     spared: _containers.RepeatedScalarFieldContainer[str]
     rest_s: int
-    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ..., absent: _Optional[_Iterable[str]] = ..., spared: _Optional[_Iterable[str]] = ..., rest_s: _Optional[int] = ...) -> None: ...
+    check: StateCheck
+    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ..., absent: _Optional[_Iterable[str]] = ..., spared: _Optional[_Iterable[str]] = ..., rest_s: _Optional[int] = ..., check: _Optional[_Union[StateCheck, _Mapping]] = ...) -> None: ...
+
+class StateCheck(_message.Message):
+    __slots__ = ("index", "agreed")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    AGREED_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    agreed: AgreedState
+    def __init__(self, index: _Optional[int] = ..., agreed: _Optional[_Union[AgreedState, _Mapping]] = ...) -> None: ...
+
+class AgreedState(_message.Message):
+    __slots__ = ("index", "hash", "is_binding")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    HASH_FIELD_NUMBER: _ClassVar[int]
+    IS_BINDING_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    hash: bytes
+    is_binding: bool
+    def __init__(self, index: _Optional[int] = ..., hash: _Optional[bytes] = ..., is_binding: bool = ...) -> None: ...
+
+class StateHash(_message.Message):
+    __slots__ = ("index", "hash")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    HASH_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    hash: bytes
+    def __init__(self, index: _Optional[int] = ..., hash: _Optional[bytes] = ...) -> None: ...
 
 class AppendReply(_message.Message):
-    __slots__ = ("success", "match_index", "last_index", "round", "rejected_prev", "no_room", "storage_low", "uncounted", "joining", "unread", "applied_index", "unlinked", "damage", "flush_us", "rest_s")
+    __slots__ = ("success", "match_index", "last_index", "round", "rejected_prev", "no_room", "storage_low", "uncounted", "joining", "unread", "applied_index", "unlinked", "damage", "flush_us", "rest_s", "state", "diverged")
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     MATCH_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -170,6 +200,8 @@ class AppendReply(_message.Message):
     DAMAGE_FIELD_NUMBER: _ClassVar[int]
     FLUSH_US_FIELD_NUMBER: _ClassVar[int]
     REST_S_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    DIVERGED_FIELD_NUMBER: _ClassVar[int]
     success: bool
     match_index: int
     last_index: int
@@ -185,7 +217,9 @@ class AppendReply(_message.Message):
     damage: Damage
     flush_us: int
     rest_s: int
-    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: bool = ..., storage_low: bool = ..., uncounted: bool = ..., joining: bool = ..., unread: bool = ..., applied_index: _Optional[int] = ..., unlinked: _Optional[_Iterable[str]] = ..., damage: _Optional[_Union[Damage, str]] = ..., flush_us: _Optional[int] = ..., rest_s: _Optional[int] = ...) -> None: ...
+    state: StateHash
+    diverged: bool
+    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: bool = ..., storage_low: bool = ..., uncounted: bool = ..., joining: bool = ..., unread: bool = ..., applied_index: _Optional[int] = ..., unlinked: _Optional[_Iterable[str]] = ..., damage: _Optional[_Union[Damage, str]] = ..., flush_us: _Optional[int] = ..., rest_s: _Optional[int] = ..., state: _Optional[_Union[StateHash, _Mapping]] = ..., diverged: bool = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("pre_vote", "term", "last_index", "last_term", "transfer")

@@ -1,4 +1,4 @@
-"""Refuses calls that name another history than this broker's, and all calls if the broker is fenced.
+"""Refuses calls that name another history than this broker's, and all calls if it must serve none.
 
 gRPC reconnects without telling its caller, so a status call proves nothing about the broker that gets the
 next call. Therefore clients name their history in the metadata of each call.
@@ -53,7 +53,7 @@ class HistoryCheck(Handler):
     """Checks the history of each call to one service. Calls that name no history pass.
 
     A standby changes its history when it follows a promoted one. Its open calls end then, because they may
-    hold offsets of the former history.
+    hold offsets of the former history. They also end when the broker is fenced or has diverged.
     """
 
     def __init__(self, service: Handler, bridge: EngineBridge) -> None:
@@ -63,16 +63,16 @@ class HistoryCheck(Handler):
         #: The tasks of the open calls, each with the history in which its call began.
         self._open: dict[asyncio.Task[Any], tuple[Context, bytes]] = {}
         self._ending: set[asyncio.Task[None]] = set()
-        self._history = b""
+        self._known = b"", ""
         bridge.listen(self._end_outdated)
 
     def _end_outdated(self, progress: Progress) -> None:
-        if progress.history == self._history:
+        if (progress.history, progress.fence) == self._known:
             return
-        self._history = progress.history
+        self._known = progress.history, progress.fence
         for task, (context, history) in self._open.items():
-            if history not in (b"", progress.history):
-                error = OutcomeUnknownError("a standby was promoted during this call")
+            if progress.fence or history not in (b"", progress.history):
+                error = OutcomeUnknownError(progress.fence or "a standby was promoted during this call")
                 ending = task.get_loop().create_task(end_call(task, context, error))
                 self._ending.add(ending)
                 ending.add_done_callback(self._ending.discard)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from importlib.metadata import version
+
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.rpc.settings import KIB, MIB, Settings
@@ -22,6 +24,7 @@ def engine_settings(settings: Settings) -> EngineSettings:
         site=settings.site.lower(),
         auto_found=settings.auto_found,
         max_level=LATEST,
+        release=version("holdfast"),
         upgrade_wait=settings.upgrade.wait_ms / 1000,
         # An operation may hold the largest request, plus room for its metadata.
         max_op_bytes=settings.limits.max_request_bytes + MIB,

@@ -138,6 +138,7 @@ class BrokerGauges:
     repairs: int = 0
     untracked_topics: int = 0
     needs_vacuum: bool = False
+    states_differ: bool = False
     timers: tuple[TopicTimers, ...] = ()
     open_files: int = 0
     max_open_files: int = 0
@@ -286,6 +287,12 @@ GAUGES = (
         "{broker}",
         "Whether this broker's files may hold bytes of erased records (1) or not (0)",
         lambda g: g.needs_vacuum,
+    ),
+    _one(
+        "holdfast.raft.states_differ",
+        "{broker}",
+        "Whether this broker knows of a difference between the brokers' states (1) or not (0)",
+        lambda g: g.states_differ,
     ),
     _one(
         "holdfast.raft.commit_index",

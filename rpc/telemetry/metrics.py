@@ -64,6 +64,7 @@ _STATE_CHANGES: dict[type, str] = {
     engine.LinkRefused: "link_refused",
     engine.FollowerPaused: "follower_paused",
     engine.SlowDiskHandOver: "slow_disk_hand_over",
+    engine.StatesDiffer: "states_differ",
     engine.StorageFull: "storage_full_or_free",
     engine.LogTrimmed: "log_trimmed",
     engine.StandbyLeftBehind: "standby_left_behind",

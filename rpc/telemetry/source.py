@@ -163,6 +163,7 @@ def read_gauges(
         running_erasures=running_erasures,
         untracked_topics=untracked_topics,
         needs_vacuum=needs_vacuum,
+        states_differ=bool(now.state_difference or now.diverged),
         timers=_read_or(store, _timers, ()) if leading else (),
         open_files=descriptors.in_use(),
         memory_bytes=memory_bytes(),

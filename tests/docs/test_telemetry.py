@@ -66,6 +66,7 @@ QUIET = {
     'holdfast_dead_letters_waiting{topic="t.dead"}': "0x480",
     'holdfast_retention_unhandled_total{group="g",topic="t"}': "6x480",
     'holdfast_storage_damage_found_total{instance="n1",table="log"}': "0x480",
+    'holdfast_raft_states_differ{instance="n1"}': "0x480",
     'holdfast_clock_jumps_total{instance="n1"}': "0x480",
     'holdfast_clock_ahead_seconds{instance="n1"}': "0x480",
     'holdfast_group_skipped_total{group="f",reason="filter_error"}': "0x480",
@@ -140,6 +141,10 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
     "the last relay dies": (
         {'holdfast_outbox_oldest_row_seconds{job="relay",instance="b",table="o"}': "0x400"},
         {"HoldfastRelayMissing"},
+    ),
+    "the brokers' states differ": (
+        {'holdfast_raft_states_differ{instance="n1"}': "0x470 1x10"},
+        {"HoldfastStatesDiffer"},
     ),
     "a disk rots": (
         {'holdfast_storage_damage_found_total{instance="n1",table="log"}': "_x470 1x10"},

@@ -143,6 +143,7 @@ INCIDENTS = {
         counted={'retention_unhandled_total{group="g",topic="t"}': once}, minutes=5
     ),
     "DeadLettersWait": Situation({'dead_letters_waiting{topic="t"}': during(3)}, minutes=10),
+    "StatesDiffer": Situation(n3={"raft_states_differ": during(1)}),
     "DamagedRows": Situation(n3={"storage_damage_found_total": during(1)}),
     "OpenFiles": Situation(n3={"open_files": during(90), "open_files_limit": 100}),
     "ClockJumped": Situation(n3={"clock_jumps_total": total(1)}, minutes=10),

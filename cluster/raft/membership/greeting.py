@@ -60,6 +60,7 @@ class Greeting:
         """Build this node's handshake message."""
         core = self._core
         return peer_pb2.Hello(
+            software_version=core.settings.release,
             max_level=core.settings.max_level,
             directory=core.directory.name,
             starts=core.directory.starts,
@@ -76,6 +77,7 @@ class Greeting:
             leaderships=leaderships.encode(core.journal.leaderships()),
             committed_index=core.commit_index,
             has_leader=core.leader_id is not None,
+            diverged=bool(core.divergence),
         )
 
     def _was_member(self) -> bool:

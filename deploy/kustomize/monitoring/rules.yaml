@@ -455,6 +455,14 @@ spec:
             description: 'Redrive or discard the dead letters.'
             runbook_url: docs/operate/on-call.md#holdfastdeadletterswait
 
+        - alert: HoldfastStatesDiffer
+          expr: max by (namespace) (holdfast_raft_states_differ) > 0
+          labels: {severity: critical}
+          annotations:
+            summary: 'The brokers have computed different states from the same log'
+            description: 'Change no release and replace no broker before you have read the advice. Run: holdfast doctor'
+            runbook_url: docs/operate/on-call.md#holdfaststatesdiffer
+
         - alert: HoldfastDamagedRows
           expr: sum by (namespace, instance) (holdfast_storage_damage_found_total) > 0
           labels: {severity: warning}

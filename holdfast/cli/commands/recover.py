@@ -67,7 +67,7 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool) -> Result:
     from holdfast.cli.actions import entry_skipping
     from holdfast.cluster import entry_skip
     from holdfast.cluster.configuration import Member
-    from holdfast.cluster.recovery import examine
+    from holdfast.cluster.recovery import examine, warn_of_divergence
     from holdfast.cluster.recovery import recover as make_sole_member
     from holdfast.rpc.access.audit import AuditEvent, append_offline
     from holdfast.storage import journal
@@ -76,7 +76,7 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool) -> Result:
     with open_existing(data_dir) as (store, cluster_id, node_id):
         skip = None if skip_entry is None else entry_skip.plan(store, skip_entry)
         with store.read() as reader:
-            found = examine(reader, node_id)
+            found, diverged = examine(reader, node_id), warn_of_divergence(reader, node_id)
         if skip:
             entry_skipping.check_others(skip.addresses, node_id, skip.original.index)
             entry_skipping.show(skip.lost, skip.later_entries)
@@ -97,6 +97,8 @@ def _recover(data_dir: Path, skip_entry: int | None, *, yes: bool) -> Result:
             note("to rehearse, restore a backup instead: a recovered copy shares production's archive")
         if others:
             note(f"unless this is a rehearsal, do not start {', '.join(others)} again on the old data")
+        if diverged:
+            note(diverged)
         question, cluster = "Continue with only this broker?", f"cluster {cluster_id} at {data_dir}"
         confirm(yes, "a recovery cannot be undone", question, "nothing was changed", cluster)
         writer = store.writer()
@@ -123,6 +125,7 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool) -> Result:
 
     from holdfast.cli.actions.promotion_checks import objections
     from holdfast.cluster import promotion
+    from holdfast.cluster.recovery import warn_of_divergence
     from holdfast.rpc.access.audit import AuditEvent, append_offline
     from holdfast.storage.identity import open_existing
     from holdfast.storage.origin import is_copy
@@ -137,7 +140,7 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool) -> Result:
         # Always warn, because `is_copy` cannot tell a snapshot of a whole disk from the original.
         note("to rehearse, restore a backup: a promoted snapshot of a standby's disk can stop production")
         with store.read() as reader:
-            plan = promotion.plan(reader, node_id)
+            plan, diverged = promotion.plan(reader, node_id), warn_of_divergence(reader, node_id)
         last_index, lost = plan.parent.last_index, [member.node_id for member in plan.lost]
         moment = format_time(plan.time_us) if plan.time_us else "the founding"
         note(f"{node_id} has the data up to {moment} (log entry {last_index}); later changes are lost")
@@ -148,6 +151,8 @@ def _promote(data_dir: Path, *, force: bool, moved: bool, yes: bool) -> Result:
                 raise FailedPreconditionError(f"{reason}. Nothing was changed; --force overrides this check")
             note(f"warning: {reason}")
         note(f"if the site of {', '.join(lost)} is only cut off, it accepts records until the sites meet")
+        if diverged:
+            note(diverged)
         cluster = f"cluster {cluster_id} at {data_dir}"
         confirm(yes, "a promotion cannot be undone", f"Promote {node_id}?", "nothing was changed", cluster)
         writer = store.writer()

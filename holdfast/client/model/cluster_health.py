@@ -20,7 +20,8 @@ class BrokerHealth:
 
     Attributes:
         role: "leader", "follower" or "candidate"; "joining", "standby" or "waiting" if it does not vote;
-            "foreign" if its history differs from the leader's; "fenced" after a promotion; or "unreachable".
+            "foreign" if its history differs from the leader's; "fenced" after a promotion; "diverged" if a
+            majority contradicts its state; or "unreachable".
         problem: why the broker did not answer; ``info`` is then None.
         lag_entries: the broker's lag behind the leader in log entries, or None if unknown.
         unready: why the broker is not ready, or empty if it is ready. None without ``readiness=True``.
@@ -94,6 +95,8 @@ class Node:
         """
         if self.status is not None and self.status.fence:
             return "fenced"
+        if self.status is not None and self.node_id in self.status.diverged:
+            return "diverged"
         if self.status is not None and self.foreign and self.status.role != cluster_pb2.ROLE_LEADER:
             return "foreign"
         if self.status is not None and self.status.joining:
@@ -249,6 +252,12 @@ def _why_no_leader(view: StatusView) -> str:
             "`holdfast cluster found`; if it is not, check that their disks are mounted"
         )
     question = "is a majority of the brokers running?"
+    if diverged := _names(node for node in view.nodes if node.role == "diverged"):
+        return (
+            f"{question}; the state of {diverged} has diverged, so it must not lead, and the cluster waits "
+            "if no other running voter has its whole log. Start every voter that is down; if they are lost, "
+            "stop all brokers and run `holdfast recover` on the one with the longest log"
+        )
     if waiting := _names(node for node in view.nodes if node.role == "waiting"):
         return f"{question}; {waiting} waits to be added: `holdfast cluster add … --endpoint MEMBER`"
     if joining := _names(node for node in view.nodes if node.role == "joining"):

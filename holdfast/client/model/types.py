@@ -598,6 +598,10 @@ class ClusterInfo:
     refused_copies: tuple[tuple[str, str], ...] = ()
     #: Why the broker reads cold data without hints, and how to turn them on. It is empty if hints are on.
     hints_off: str = ""
+    #: A difference between the brokers' states that concerns this broker, with the cure, or empty.
+    state_difference: str = ""
+    #: The brokers whose state a majority has contradicted. They serve no clients.
+    diverged: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

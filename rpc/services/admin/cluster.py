@@ -82,6 +82,8 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
         quota_bytes=usage.quota,
         accepting_writes=status.accepting_writes and status.has_room,
         hints_off=node.store.hints_off,
+        state_difference=status.state_difference,
+        diverged=status.diverged,
         flush_seconds=status.disk.flush_s,
         joining=status.joining,
         level=status.level.level,

@@ -23,10 +23,12 @@ from holdfast.cluster.state.limits import limits_of
 from holdfast.operations import findings
 from holdfast.rpc.node import descriptors
 from holdfast.rpc.peer.tcp import TcpTransport
+from holdfast.rpc.process import wiring
 from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.services.monitoring.activity import ActivityService
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.settings import make
+from holdfast.storage import topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.hints import support
 from holdfast.storage.identity import open_existing
@@ -509,6 +511,39 @@ async def records_that_have_differed_since_an_earlier_release(scene):
     await scene.start(node_id)
     assert f"The other brokers agree, so refill {node_id}." in (yield).advice
     await refill(scene, node_id)
+
+
+@row("diverged", "StatesDiffer", "BrokerDown")
+async def a_broker_that_the_majority_contradicts(scene):
+    await scene.begin(3)
+    await diverge(scene, node_id := await scene.follower())
+    await eventually(lambda: scene.brokers[node_id].engine.failed)
+    await scene.stop(node_id)
+    assert node_id in (yield).title
+    (scene.folder / node_id).rename(scene.folder / "aside")
+    await scene.start(node_id)
+
+
+@row("states_differ", "StatesDiffer")
+async def a_difference_between_two_releases(scene):
+    await scene.begin(3)
+    scene.patch.setattr(wiring, "version", lambda _: "1.2.99")
+    await diverge(scene, node_id := await scene.follower())
+    assert "run different releases" in (yield).advice
+    scene.patch.undo()
+    await refill(scene, node_id)
+
+
+async def diverge(scene, node_id):
+    """Let a broker give the next topic another id than its peers do."""
+    await scene.bus.replica_digests()  # The broker has then applied all earlier entries.
+    await scene.stop(node_id)
+    with open_existing(scene.folder / node_id) as (store, _, _):
+        topics.take_id(store.writer())
+        store.commit()
+    await scene.start(node_id)
+    await eventually(scene.bus.cluster_health, lambda it: it.may_fail == 1)
+    await scene.bus.create_topic("payments")
 
 
 async def refill(scene, node_id):
