@@ -105,6 +105,9 @@ class Agreement:
             check = self._decide(check, now)
         self._check = check
         told = StateCheck(index=check.index, agreed=check.agreed)
+        if check.agreed is not None:
+            # Decide this for each heartbeat, because a member of another release may just have connected.
+            told.agreed.is_binding = self._is_one_release()
         self.hear(told)
         return told
 
@@ -125,7 +128,7 @@ class Agreement:
         hashes = Counter(filter(None, answers.values()))
         agreed = None
         if hashes and (usual := hashes.most_common(1)[0])[1] >= majority:
-            agreed = AgreedState(index=check.index, hash=usual[0], is_binding=self._is_one_release())
+            agreed = AgreedState(index=check.index, hash=usual[0])
         elif len(answers) < majority or now - check.began < core.settings.election_max:
             return check  # A voter that answers late may still complete a majority.
         elif len(hashes) > 1:
