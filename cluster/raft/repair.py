@@ -268,9 +268,10 @@ class Repair:
             core.damage = core.damage or peer_pb2.DAMAGE_FOUND
             # Leave time for an election and the leader's choice, so that a node gives only one advice.
             self._explains_at = now + 2 * core.settings.election_max
-        if is_spared(core, self._roster):
+        has_waited = now >= self._explains_at
+        if is_spared(core, self._roster, has_waited=has_waited):
             raise fatal
-        if now >= self._explains_at:
+        if has_waited:
             self._explains_at = math.inf
             logger.error(_STAYS_DIVERGED if core.divergence else _STAYS)
 

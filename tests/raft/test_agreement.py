@@ -158,6 +158,37 @@ def test_a_standby_that_differs_exits_and_cannot_outvote_the_voters():
     assert stopped(sim) == ["n2", "n3"]
 
 
+def test_a_standby_tells_its_leader_before_it_exits():
+    # Otherwise no running broker knows of the difference, so neither the alert nor `doctor` reports it.
+    sim = two_sites(1, 1, machine=StateMachine)
+    node = sim.nodes["n2"]
+    diverge(sim, node)
+    sim.run_for(0.3)
+    assert (stopped(sim), sim.leader().engine.status().diverged) == (["n2"], ("n2",))
+    sim.restart("n1")
+    sim.elect()
+    restart(sim, node)
+    sim.run_for(1.0)
+    assert (stopped(sim), sim.leader().engine.status().diverged) == (["n2"], ("n2",))
+    sim.crash("n1")
+    restart(sim, node)
+    sim.run_for(3.0)
+    assert MOVE_ASIDE in str(node.failure), "it must not wait for a leader for ever"
+
+
+def test_a_diverged_learner_gets_no_vote():
+    sim = begin(spares=1)
+    add(sim, "n4")
+    sim.run_for(3.0)
+    core = sim.leader().engine.core
+    learner = core.followers["n4"]
+    assert (learner.votes, core.automatic_changes.has_caught_up(learner.member)) == (False, True)
+    spoil(sim.nodes["n4"])
+    assert write(sim).ok
+    assert sim.run_until(lambda: learner.diverged, SOON)
+    assert (learner.connected, core.automatic_changes.has_caught_up(learner.member)) == (True, False)
+
+
 def test_two_of_five_exit_whether_or_not_they_agree():
     sim = begin(5)
     odd = [sim.leader(), sim.followers()[0]]

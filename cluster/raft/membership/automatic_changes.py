@@ -273,7 +273,7 @@ class AutomaticChanges:
         return (
             follower is not None
             and follower.connected
-            and not follower.probing
+            and not (follower.probing or follower.diverged)
             and follower.hello.directory == member.directory
             # The learner must have the newest configuration. An older one may list the data directory that
             # the learner has lost, and the learner would then refuse to vote.

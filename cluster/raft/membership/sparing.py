@@ -9,6 +9,9 @@ choice. First come those that it has already named, because they may be exiting 
 of their damage when they started, because they have probably exited before and advised emptying their disks.
 The ids decide the rest. While no working voter is intact, the leader names nobody, because an emptied broker
 might find no complete copy.
+
+Nobody needs a standby or a learner, so it exits by itself. If it has diverged, though, it first waits briefly
+for the leader to name it. The leader then knows of the difference, and reports it after the exit.
 """
 
 from __future__ import annotations
@@ -20,7 +23,12 @@ from holdfast.v1.peer_pb2 import DAMAGE_KNOWN_AT_START
 
 
 def choose_spared(core: RaftState, roster: Roster) -> tuple[str, ...]:
-    """Return the damaged voters that a leader lets exit, perhaps including the leader itself."""
+    """Return the damaged members that a leader lets exit, perhaps including the leader itself."""
+    diverged = (each.node_id for each in core.followers.values() if each.diverged and not each.votes)
+    return (*_spared_voters(core, roster), *diverged)
+
+
+def _spared_voters(core: RaftState, roster: Roster) -> tuple[str, ...]:
     if not core.damage and not any(each.damage for each in roster.voters):
         return ()
     peers = [each for each in roster.voters if core.is_up(each) and not each.joining and not each.forgot]
@@ -42,10 +50,12 @@ def choose_spared(core: RaftState, roster: Roster) -> tuple[str, ...]:
     return tuple(spared)
 
 
-def is_spared(core: RaftState, roster: Roster) -> bool:
-    """Tell whether this damaged node may exit."""
-    if not roster.votes or core.node_id in core.leader_spared:
+def is_spared(core: RaftState, roster: Roster, *, has_waited: bool) -> bool:
+    """Tell whether this damaged node may exit. ``has_waited``: a leader has had the time to name it."""
+    if core.node_id in core.leader_spared:
         return True
+    if not roster.votes:
+        return has_waited or not core.divergence
     leader = core.followers.get(core.leader_id or "")
     if leader is None or leader.hello.max_level >= DAMAGE_REPORTS.level:
         return False
