@@ -387,6 +387,8 @@ class Repair:
         committed = index <= core.commit_index
         if not committed and term != request.term:
             return
+        if core.divergence and stripped_at(*command):
+            return  # This node's vacuum may have removed batches that the peer still wants.
         reply.found = True
         reply.committed = committed
         reply.index, reply.term, reply.kind, reply.command = index, term, command.kind, command.data

@@ -14,11 +14,13 @@ from holdfast.cluster.configuration import Member
 from holdfast.cluster.engine import EngineSettings
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.agreement import Agreement
+from holdfast.cluster.raft.messages import Command
 from holdfast.cluster.recovery import recover, warn_of_divergence
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.common.feature_levels import STATE_HASHES
 from holdfast.storage import state_hash, topics
 from holdfast.storage.damage import MOVE_ASIDE, DamagedRowError
+from holdfast.storage.journal import EntryKind
 from holdfast.storage.port import Table
 from holdfast.v1 import peer_pb2
 from tests.support.replica_kit import create
@@ -344,6 +346,19 @@ def test_a_diverged_voter_gives_no_index_row_for_a_repair():
     request = peer_pb2.PeerFrame(row_request=peer_pb2.RowRequest(id=7, index_key=b"key"))
     core.repair.on_request(next(iter(core.followers.values())), request, sim.world.now)
     assert sent == [peer_pb2.RowReply(id=7)]
+
+
+def test_a_diverged_voter_gives_no_entry_that_its_vacuum_has_stripped():
+    # Its own index rows have decided which batches the entry keeps.
+    sim, node, _ = needed()
+    core = restart(sim, node).engine.core
+    sent = []
+    core.sender.send = lambda _, frame: sent.append(frame.row_reply.found)
+    request = peer_pb2.PeerFrame(row_request=peer_pb2.RowRequest(id=7, index=2))
+    for kind in (EntryKind.COMMAND, EntryKind.STRIPPED):
+        core.journal.verified = lambda index, kind=kind: (Command(kind, (2).to_bytes(8)), index, 1)
+        core.repair.on_request(next(iter(core.followers.values())), request, sim.world.now)
+    assert sent == [True, False]
 
 
 def test_a_recovery_accepts_the_state_after_a_warning_and_new_brokers_copy_it():
