@@ -36,9 +36,10 @@ from holdfast.v1.peer_pb2 import DAMAGE_FOUND, DAMAGE_KNOWN_AT_START, AgreedStat
 logger = logging.getLogger(__name__)
 
 _NO_MAJORITY = (
-    "the states of {names} differ, and no majority of the voters agrees on one, so no broker stops. Start "
-    "every voter that is down. If all are up, let the broker that you trust lead, and add brokers until its "
-    "copies are a majority; the others then stop, and name the cure"
+    "the states of {names} differ, and no majority of the voters agrees on one, so no broker stops. If you "
+    "know which broker to trust, first let it lead, because a full copy repeats the leader's state. Then "
+    "start every voter that is down, or add brokers, until a majority agrees; the others then stop, and name "
+    "the cure"
 )
 _OTHER_RELEASES = (
     "the state of {name} differs from that of a majority of the voters. No broker stops, because the brokers "

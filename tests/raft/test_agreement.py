@@ -217,6 +217,25 @@ def test_nobody_stops_unless_a_majority_agrees(voters, down, caplog):
     assert caplog.text.count("no majority of the voters agrees") == 1
 
 
+@pytest.mark.parametrize("follows_advice", [False, True])
+def test_a_voter_that_returns_by_a_full_copy_sides_with_the_leader(follows_advice):
+    sim = begin(keep_entries=2, keep_entries_for_laggards=2)
+    odd, (trusted, away) = sim.leader(), sim.followers()
+    sim.crash(away.node_id)
+    spoil(odd)
+    for _ in range(20):
+        assert write(sim).ok
+    sim.run_for(2.0)
+    advice = odd.engine.status().state_difference
+    assert advice.index("let it lead") < advice.index("every voter that is down")
+    if follows_advice:
+        odd.engine.hand_over(trusted.node_id, 2.0)
+        sim.run_for(2.0)
+    sim.start(away.node_id)
+    sim.run_for(3.0)
+    assert stopped(sim) == [(odd if follows_advice else trusted).node_id]
+
+
 def test_a_third_voter_decides_between_two():
     sim = begin(2, spares=1)
     (odd,) = sim.followers()
