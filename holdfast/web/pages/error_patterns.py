@@ -19,6 +19,13 @@ _DETAILS = re.compile(
     | (?<!\w)b?'[^']*' | "[^"]*" | [\w-]*\d[\w-]*""",
     re.VERBOSE,
 )
+#: Brokers send a text that begins like this in place of each error, if the caller may not read the topic.
+_HIDDEN = "(not shown: the error text needs consume on "
+
+
+def is_hidden(pattern: str) -> bool:
+    """Tell whether a pattern stands for errors that the visitor may not read, and which may all differ."""
+    return pattern.startswith(_HIDDEN)
 
 
 def pattern_of(record: RetryingRecord | DeadLetter) -> str:

@@ -8,7 +8,7 @@ from typing import Any, Literal
 from fastapi import APIRouter, Request, Response
 
 from holdfast import Client
-from holdfast.errors import AlreadySettledError, HoldfastError
+from holdfast.errors import AlreadySettledError, FailedPreconditionError, HoldfastError
 from holdfast.operations.checkup import explain_waits
 from holdfast.operations.delayed_of_group import delayed_of_group, retrying_queues
 from holdfast.operations.findings import groups_at_risk
@@ -18,7 +18,7 @@ from holdfast.text.pauses import in_flight_in_words
 from holdfast.text.time_text import epoch_us
 from holdfast.web.pages import values
 from holdfast.web.pages.actions import finish
-from holdfast.web.pages.error_patterns import pattern_of
+from holdfast.web.pages.error_patterns import is_hidden, pattern_of
 from holdfast.web.pages.forms import Form
 from holdfast.web.pages.plots import group_plots
 from holdfast.web.pages.previews import read_previews
@@ -144,6 +144,7 @@ async def resolve_record(bus: Bus, name: str, action: Action, form: Form) -> Res
 @router.get("/{name}/errors/{action}")
 async def confirm_for_error(request: Request, bus: Bus, name: str, action: Action, form: Form) -> Response:
     """Count the records of one error, and ask before acting on them."""
+    _check_shown(form["error"], action)
     records = [it for it in await bus.retries(name) if pattern_of(it) == form["error"]]
     until = max((epoch_us(it.first_failed_at) for it in records), default=0)
     chosen = {"error": form["error"], "until": until}
@@ -162,11 +163,21 @@ async def confirm_for_error(request: Request, bus: Bus, name: str, action: Actio
 @router.post("/{name}/errors/{action}")
 async def resolve_error(bus: Bus, name: str, action: Action, form: Form) -> Response:
     """Act on the records of one error, except those that began to fail after the question."""
+    _check_shown(form["error"], action)
     until = form.whole("until", 10**18) or 0
     records = [it for it in await bus.retries(name) if epoch_us(it.first_failed_at) <= until]
     done = await bus.resolve_records(name, [it for it in records if pattern_of(it) == form["error"]], action)
     held = action != "retry" and any(it.held_by for it in done)
     return finish("all-held" if held else f"all-{action}" if done else "unchanged", "groups", name)
+
+
+def _check_shown(pattern: str, action: Action) -> None:
+    """Refuse to give up the records of hidden errors together, as an old link or form may ask."""
+    if action != "retry" and is_hidden(pattern):
+        raise FailedPreconditionError(
+            "these records may have different errors, which you may not read; "
+            "act on single records, or ask for consume on their topic"
+        )
 
 
 async def _ask(request: Request, bus: Client, form: Form, template: str, **context: Any) -> Response:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from holdfast import RetryingRecord, StuckRecord
 from holdfast.text.places import Place
-from holdfast.web.pages.error_patterns import pattern_of
+from holdfast.web.pages.error_patterns import is_hidden, pattern_of
 
 _MAX_TABLES = 20
 #: A table shows at least this many of its records, so that an outage does not hide those of a rare error.
@@ -43,6 +43,11 @@ class Table:
     count: int
     varies: bool
     rows: list[Row]
+
+    @property
+    def is_hidden(self) -> bool:
+        """Tell whether the visitor may not read the errors, so that the table may mix different ones."""
+        return is_hidden(self.pattern)
 
 
 def place_of(record: RetryingRecord | StuckRecord) -> Place:

@@ -8,7 +8,7 @@ from datetime import timedelta
 
 import pytest
 
-from holdfast import GroupDefinition, Retry
+from holdfast import GroupDefinition, Nack, Retry
 from holdfast.operations.delayed_of_group import DelayedOfGroup, delayed_of_group
 from holdfast.rpc.node.caller import Port
 from tests.support.console import serve
@@ -91,7 +91,7 @@ async def test_only_a_reader_of_the_topic_sees_the_key_and_the_value_of_a_stuck_
                 await http.post("/sign-in", data={"token": await bus.create_token(identity)})
                 group = (await http.get("/groups/billing")).text
                 questions = re.findall(r'href="(/groups/billing/[^"]*discard[^"]*)"', group)
-                assert len(questions) == 2
+                assert len(questions) == (2 if identity == "admin" else 1)
                 assert ("Delayed records" in group) == (identity == "admin")
                 question = (await http.get("/routing/timers/cancel?topic=orders&name=soon")).text
                 assert ("If this is a task of Celery" in question) == (identity == "ada")
@@ -99,3 +99,35 @@ async def test_only_a_reader_of_the_topic_sees_the_key_and_the_value_of_a_stuck_
                     page = (await http.get(html.unescape(path))).raise_for_status().text
                     assert ["secret-key" in page, "secret-value" in page] == [identity == "admin"] * 2, path
                     assert "Discard" in page
+
+
+async def test_records_whose_errors_are_hidden_can_be_retried_together_but_not_given_up(tmp_path):
+    async with secured(tmp_path) as cluster:
+        bus = cluster.admin
+        await cluster.topics("orders", "dead")
+        await bus.create_group(
+            "billing", GroupDefinition(topics="orders", ordering="key", dead_letter="dead")
+        )
+        for error in ("ValueError: malformed", "TimeoutError: bank"):
+            await bus.publish("orders", "value", key=error)
+            (received,) = await bus.receive("billing", wait=20)
+            await bus.settle(nacks=[Nack(received.token, error, delay=600)])
+        for grant in ("manage group:billing", "consume group:billing"):
+            await cluster.allow("ada", grant)
+        address, ca = cluster.broker.address_of(Port.TLS), cluster.folder / "tls" / "ca.crt"
+        async with serve(address, tls=True, ca=ca) as http:
+            await http.post("/sign-in", data={"token": await bus.create_token("ada")})
+            page = (await http.get("/groups/billing")).text
+            assert "2 records whose errors are not shown" in page
+            (link,) = re.findall(r'href="(/groups/billing/errors/[^"]*)"', page)
+            question = (await http.get(html.unescape(link))).text
+            assert "Retry 2 records?" in question
+            fields = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)', question)
+            form = {name: html.unescape(value) for name, value in fields}
+            for path in ("/groups/billing/errors/discard", "/groups/billing/errors/dead-letter"):
+                for refused in (await http.get(path, params=form), await http.post(path, data=form)):
+                    assert refused.is_client_error
+                    assert "may have different errors" in refused.text
+            assert len(await bus.retries("billing")) == 2
+            await http.post("/groups/billing/errors/retry", data=form)
+            assert await bus.receive("billing", wait=20)
