@@ -212,6 +212,7 @@ class Handed(msgspec.Struct, tag=True, gc=False):
         asked: when the client began the call that it came with; None: it came over a stream.
         term: of the leader that gave it, where known.
         instead_of: if the process paused for this suspect, the records that the handler usually runs at once.
+        answered: when the broker sent the answer to the call that it came with, where known.
     """
 
     client: str
@@ -230,11 +231,19 @@ class Handed(msgspec.Struct, tag=True, gc=False):
     asked: float | None = None
     term: int = 0
     instead_of: int = 0
+    answered: float | None = None
 
     @property
     def came(self) -> float:
         """When the broker's doing was done."""
         return self.at if self.received is None else self.received
+
+    @property
+    def sent(self) -> float:
+        """Return when the broker sent it. A long poll's start stands in only if that time is unknown."""
+        if self.answered is not None:
+            return self.answered
+        return self.came if self.asked is None else self.asked
 
 
 class Received(msgspec.Struct, tag=True, gc=False):

@@ -75,8 +75,7 @@ def _settled(flow: Flow, findings: Findings) -> None:
             continue
         for handed in story.handed:
             # An answer may be on its way while somebody else settles the record.
-            given = handed.came if handed.asked is None else handed.asked
-            if given > since and not flow.group.doubtful(handed):
+            if handed.sent > since and not flow.group.doubtful(handed):
                 findings.add(
                     "handed-after-settled",
                     f"{flow.where}: offset {story.offset} was handed to session {handed.session}"

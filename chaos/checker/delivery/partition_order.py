@@ -115,12 +115,15 @@ class _PartitionQueue:
                 handed.at,
             )
         place = self._places.get(offset)
+        acks = (told for told in flow.stories[offset].told if told.outcome == "ack" and told.at < handed.came)
+        confirmed = min((told.confirmed for told in acks if told.confirmed is not None), default=None)
         if place is not None and place.state == _SETTLED and place.session == handed.session:
             self._findings.add("partition-order", f"{what}, which had acknowledged it", handed.at)
+        elif confirmed is not None and confirmed < handed.sent:
+            when = f"it was sent at {handed.sent:.3f}, after its ack was confirmed at {confirmed:.3f}"
+            self._findings.add("partition-order", f"{what}; {when}", handed.at)
         # A late ack that crosses a second delivery settles the record, which then never comes back.
-        sent = min(handed.came, handed.asked or math.inf)
-        acks = (told for told in flow.stories[offset].told if told.outcome == "ack" and told.at < handed.came)
-        if any(told.confirmed is not None and sent <= told.confirmed for told in acks):
+        if confirmed is not None and handed.sent <= confirmed:
             self._move(offset, _SETTLED, "")
         else:
             self._move(offset, _OPEN, handed.session)
@@ -168,8 +171,7 @@ class _PartitionQueue:
     def _may_be_late(self, offset: int, told: Told) -> bool:
         """Tell whether the record's lease may have ended before its outcome was told.
 
-        The broker may then send the record again before the outcome arrives. A delivery after a confirmed
-        outcome still breaks *handed-after-settled*.
+        The broker may then send the record again before the outcome arrives, but not after it is confirmed.
         """
         group = self._flow.group
         story = self._flow.stories.get(offset)

@@ -205,14 +205,14 @@ class Caller(Worker):
             if attempt:
                 await self._rest(5.0)
             started, notes = self.now, self._tell_all(carried, request.settle)
-            answer = await self._call("Receive", request, bus_pb2.ReceiveResponse, wait)
+            answer, sent = await self._timed_call("Receive", request, bus_pb2.ReceiveResponse, wait)
             if answer is not None and named:
                 self._note_answer(client, started, answer.records)
             if answer is not None and (self.settling or rng.random() >= _LOST):
                 self._note_settled(carried, notes, request.settle, answer.settled)
                 lease = self._certain(answer.ack_timeout_ms / 1000)
                 return [
-                    self._received_by(client, f"{client}/{attempt}.{at}", each, started, lease)
+                    self._received_by(client, f"{client}/{attempt}.{at}", each, started, sent, lease)
                     for at, each in enumerate(answer.records)
                 ]
             self._lose(client, f"{client}/{attempt}", started)
@@ -236,7 +236,13 @@ class Caller(Worker):
         self.history.add(SessionOver(client, self.work.group, session, started + lease, known=False))
 
     def _received_by(
-        self, client: str, session: str, received: bus_pb2.ReceivedRecord, started: float, lease: float
+        self,
+        client: str,
+        session: str,
+        received: bus_pb2.ReceivedRecord,
+        started: float,
+        sent: float | None,
+        lease: float,
     ) -> _Item:
         record, group = received.record, self.work.group
         self.history.add(
@@ -252,6 +258,7 @@ class Caller(Worker):
                 key=record.key.decode() if record.key else None,
                 attempt=record.attempts + 1,
                 asked=started,
+                answered=sent,
                 term=_term(received.token),
             )
         )
@@ -424,8 +431,12 @@ class Caller(Worker):
         """Wait before a call is repeated; not for long when all is to come to its end."""
         await self.pause(0.0, 0.1 if self.settling else self.rng.choice((0.1, longest)))
 
-    async def _call(self, name: str, request: Any, kind: Any, wait: float = 0.0) -> Any:
+    async def _call(self, name: str, request: Any, kind: Any) -> Any:
         """Call any broker; None: there was no answer, or none that helps."""
+        return (await self._timed_call(name, request, kind, 0.0))[0]
+
+    async def _timed_call(self, name: str, request: Any, kind: Any, wait: float) -> tuple[Any, float | None]:
+        """Call any broker, and return its answer with the time at which it was sent, or None for both."""
         address = self._address
         if not address or self.rng.random() < _ELSEWHERE:
             address = self.rng.choice(self.front.endpoints)
@@ -439,12 +450,13 @@ class Caller(Worker):
             response_deserializer=kind.FromString,
         )
         try:
-            answer = await call(request, timeout=wait + self.rng.choice((0.05, 0.5, 5.0)))
+            running = call(request, timeout=wait + self.rng.choice((0.05, 0.5, 5.0)))
+            answer = await running
         except grpc.aio.AioRpcError as error:
             found: HoldfastError = from_rpc(error, address)
             if isinstance(found, InternalError | InvalidArgumentError):
                 raise RuntimeError(f"{name} failed: {found!r}") from error
             self._address = ""
-            return None
+            return None, None
         self._address = address
-        return answer
+        return answer, running.sent_at

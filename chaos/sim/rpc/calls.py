@@ -181,6 +181,8 @@ class UnaryCall(ClientCall):
         super().__init__(channel, path, deserialize, timeout, metadata)
         self._request = request
         self._answer: bytes | None = None
+        #: The true time at which the server sent its answer. Only a simulation can know it.
+        self.sent_at: float | None = None
         self._done: asyncio.Future[None] = self._loop.create_future()
 
     def connected(self, wire: Wire) -> None:

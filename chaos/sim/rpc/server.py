@@ -138,6 +138,7 @@ class ServerCall:
         self._wire.server_calls.pop(self, None)
         call = self._call
         if isinstance(call, UnaryCall):
+            call.sent_at = self._wire.world.now
             self._wire.to_client(partial(call.answered, answer, status))
         else:
             assert isinstance(call, StreamCall)

@@ -140,7 +140,7 @@ BROKEN: dict[str, Broken] = {
         [PART, *log("a"), A, MINE[0], *ACKED, went(8, 9, since=2.0)],
     ),
     "put away, and handled again": (
-        "hook-state handed-after-settled",
+        "hook-state handed-after-settled partition-order",
         "offset 0, which a.1 had handled and put away at 9.000, came to session b.1.1",
         [
             *(PART, *log("a"), A, B, MINE[0], *ACKED),

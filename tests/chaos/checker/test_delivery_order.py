@@ -194,9 +194,14 @@ BROKEN: dict[str, Broken] = {
         [PART, *log("a"), A, silent("a1", 3, 13), handed(0, 15), told(0, 16, lost=True), handed(0, 17)],
     ),
     "a late ack is confirmed, and the record is handed out again": (
-        "handed-after-settled",
+        "handed-after-settled partition-order",
         "offset 0",
         [PART, *log("a"), A, handed(0, 2), silent("a1", 3, 13), told(0, 14), handed(0, 16)],
+    ),
+    "a long poll began before an ack was confirmed, and is sent the record afterwards": (
+        "partition-order handed-after-settled",
+        "it was sent at 6.000, after its ack was confirmed at 4.010",
+        [PART, *log("a"), A, B, handed(0, 2, asked=1), told(0, 4), handed(0, 6.1, "b1", asked=3, answered=6)],
     ),
     "a member that was frozen begins with a record before an earlier one that came again": (
         "partition-order",
@@ -214,6 +219,10 @@ BROKEN: dict[str, Broken] = {
 }
 
 ALLOWED: dict[str, list[Event]] = {
+    "an ack is confirmed while the answer to a long poll is on its way": [
+        *(PART, *log("a"), A, B, handed(0, 2, asked=1), told(0, 4)),
+        handed(0, 6.1, "b1", asked=3, answered=4.005),
+    ],
     "a record that died with programs whose hooks failed was never handed to a handler": [
         *(group("partition", dead_letter="dead"), *log("ab"), *rest("a", topic="dead"), letter(0, 0, 2)),
         *(A, over("a1", 2), joined("a2", 3), over("a2", 4), joined("b1", 5), handed(1, 6, "b1")),
