@@ -264,6 +264,17 @@ class Operator:
             await self._remove(kind, items)
             await self._hold()
 
+    async def disturb(self, publish_victim):
+        """Pause the group for a moment, or publish a record and take it away a moment later."""
+        if self._mix.has("keeps=pausing"):
+            await self._client.pause_group(GROUP)
+            await self._bus.advance(QUICK / 10)
+            await self._client.resume_group(GROUP)
+        else:
+            victim = await publish_victim()
+            await self._bus.advance(QUICK / 10)
+            await self._remove("erase" if self._mix.has("keeps=erasing") else "discard", [victim])
+
     async def _fill_prefetch(self):
         items = await self._publish_backlog()
         await self._bus.advance(self._rng.uniform(0, 2 * QUICK))

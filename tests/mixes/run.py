@@ -1,8 +1,9 @@
 """Runs one mix with real handlers and delivery rules, in virtual time.
 
-A run has five scenes. A healthy backlog shows that limits bind and change. A named replay then competes with
-live records. Next, bad records arrive while an operator acts. Then single healthy records measure the
-progress beside the bad ones. At last the bad records are cured, and the group must finish.
+A run has six scenes. A healthy backlog shows that limits bind and change. A named replay then competes with
+live records. Further records must finish while cancels, erasures or short pauses go on. Next, bad records
+arrive while an operator acts. Then single healthy records measure the progress beside the bad ones. At last
+the bad records are cured, and the group must finish.
 
 The scenes judge what needs the right moment, and ``judge.py`` judges the whole history.
 """
@@ -25,7 +26,7 @@ from .actions import REPLAY, Operator, size_of
 from .bus import WatchedBus
 from .history import STUCK, UNFIT, History, Item
 from .judge import Ending, judge, most_crashes
-from .table import ACTIONS, KINDS, LIMITS, QUICK, RESTART, SET_LATER, SWEEP, TIMEOUT
+from .table import ACTIONS, BACKOFF, KINDS, LIMITS, QUICK, RESTART, SET_LATER, SWEEP, TIMEOUT
 from .worker import DEAD, GROUP, RESULTS, Worker, id_of, options_of, topics_of
 
 _PARTITIONS = 6
@@ -38,6 +39,8 @@ _COUNTS = {"fails": 8, "fails_slowly": 5, "hangs": 2, "keyless": 4, "flaky": 3, 
 _DEADLINE = 3_000.0
 #: Workers count as busy if live records have filled half of their slots for this many seconds.
 _BUSY_SECONDS = 200.0
+#: So many seconds lie between two disturbances: less than ``max_wait``, and less than two calls.
+_CALM = 1.3
 
 
 async def run(mix):
@@ -61,7 +64,8 @@ class _Scenes:
         self._later = {}
 
     async def play(self):
-        for scene in (self._start, self._backlog, self._replay, self._storm, self._progress, self._finish):
+        before_storm = self._start, self._backlog, self._replay, self._disturbed
+        for scene in (*before_storm, self._storm, self._progress, self._finish):
             if not self._history.violations:
                 await scene()
 
@@ -253,6 +257,46 @@ class _Scenes:
     @property
     def _slots(self):
         return self._mix.get("workers", 1) * self._mix.get("concurrency", 1)
+
+    async def _disturbed(self):
+        """Demand progress under recalls: of a batch that cannot fill, and of one that must be halved."""
+        for kinds in (["healthy"], ["flaky", *["healthy"] * 11]) if self._mix.has("keeps") else ():
+            if not self._history.violations:
+                await self._finish_disturbed(kinds)
+
+    async def _finish_disturbed(self, kinds):
+        """Publish records to one partition, and recall that partition until they are done or overdue."""
+        bus, history, victims = self._bus, self._history, set()
+
+        def item(kind):
+            return self._item(kind, self._key([0]), topic="t.a")
+
+        async def publish_victim():
+            await self._publish([victim := item("healthy")])
+            victims.add(victim)
+            return victim
+
+        def allowed():
+            # A victim that was sent has had its share of the rates and slots, but it cannot excuse a stall.
+            rivals = len(victims & {it.item for it in history.deliveries})
+            return self._undisturbed_seconds(len(kinds) + min(rivals, len(kinds)))
+
+        began = bus.clock.time()
+        await self._publish([item(kind) for kind in kinds])
+        while (left := self._unhandled()) and bus.clock.time() - began < allowed():
+            await bus.advance(_CALM)
+            await self._operator.disturb(publish_victim)
+        text = f"{len(left)} of {len(kinds)} records wait after {allowed():.0f} s, such as {left[:1]}"
+        history.require(not left, f"disturbed progress: {text}")
+
+    def _undisturbed_seconds(self, records):
+        """Return how long so many records may take without any recall, if one of them fails once."""
+        mix = self._mix
+        pace = max(QUICK, self._interval())
+        # A record may wait and be halved once in each worker. The retry and a replay's turns come on top.
+        in_worker = mix.get("max_wait", 0) + QUICK * math.log2(2 * mix.get("batch", 1))
+        turns = records + 2 + self._operator.has_replay * (2 + records / 10)
+        return turns * pace + mix.get("workers", 1) * in_worker + 2 * BACKOFF
 
     async def _storm(self):
         mix, rng = self._mix, self._rng

@@ -3,6 +3,7 @@
 import pytest
 
 from holdfast.chaos.sim.bugs import recall_bugs
+from holdfast.client.handlers.scheduling.recalled import RecalledJobs
 from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.cluster.delivery.partition.suspect_turns import SuspectTurns
 from tests.support.seeds import SEED
@@ -179,3 +180,18 @@ async def test_the_check_finds_a_planted_bug_of_a_pause_or_a_recall(name, rule, 
     assert await violations(text) == []
     with next(bug for bug in recall_bugs.PLANTED if bug.name == name).planted():
         assert rule in str(await violations(text))
+
+
+@pytest.mark.parametrize(
+    ("text", "waiting"),
+    [
+        ("1 batch=30 max_wait=2 keeps=cancelling", "1 of 1"),
+        ("1 batch=30 max_wait=2 keeps=pausing", "1 of 1"),
+        ("1 batch=30 keeps=erasing", "12 of 12"),
+    ],
+    ids=["max_wait and cancels", "max_wait and pauses", "halving and erasures"],
+)
+async def test_the_check_finds_that_recalls_stall_a_batch(monkeypatch, text, waiting):
+    assert await violations(text) == []
+    monkeypatch.setattr(RecalledJobs, "restore", lambda *_: None)
+    assert f"disturbed progress: {waiting} records wait" in str(await violations(text))
