@@ -56,6 +56,19 @@ class SimCall:
         return None if self.done is None else self.done.error
 
 
+@dataclass(frozen=True, slots=True)
+class Alarm:
+    """Holds a node's report that the brokers' states differ, or its start with a stored verdict."""
+
+    node_id: str
+    at: float
+    has_diverged: bool
+    text: str
+
+    def __str__(self) -> str:
+        return f"{self.node_id} says: {self.text}"
+
+
 class Asked:
     """A token that hears of its own end, though the node has services."""
 
@@ -256,6 +269,8 @@ class SimCluster:
         self.watch: Watch | None = None
         #: Nodes that have crashed at least once.
         self.crashed: set[str] = set()
+        #: A cluster on copies of the disks shares this list with its original.
+        self.alarms: list[Alarm] = []
         self.barriers: list[SimCall] = []
         self._acked_index = 0
         self._still = 0
@@ -322,6 +337,7 @@ class SimCluster:
             if self.watch is not None:
                 self.watch.crashed(node)
             return node
+        self._note_alarm(node)
         node.store.starting = True
         node.engine.start()
         node.store.starting = False
@@ -623,7 +639,16 @@ class SimCluster:
                 f"and {call.must_see} was acknowledged before it (seed {self.seed})"
             )
 
+    def _note_alarm(self, node: SimNode) -> None:
+        """Note it if a node's status says that states differ."""
+        assert node.engine is not None
+        core = node.engine.core
+        if text := core.divergence or core.agreement.difference:
+            self.alarms.append(Alarm(node.node_id, self.world.now, bool(core.divergence), text))
+
     def _on_event(self, node: SimNode, event: object) -> None:
+        if isinstance(event, engine_events.StatesDiffer):
+            self._note_alarm(node)
         if self.watch is not None:
             self.watch.event(node, event)
             return

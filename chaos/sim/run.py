@@ -14,6 +14,7 @@ from holdfast.chaos.checker import Violation, judge
 from holdfast.chaos.checker.delivery_events import Conditions
 from holdfast.chaos.checker.history import Fault, History, Leader, Publish, Replica
 from holdfast.chaos.checker.history import Outcome as CallOutcome
+from holdfast.chaos.sim.checks.alarms import VERDICT_HEARTBEATS, differing_hashes, unplanted_alarms
 from holdfast.chaos.sim.checks.group_watch import GroupWatch
 from holdfast.chaos.sim.checks.groups_at_rest import read_group
 from holdfast.chaos.sim.checks.liveness import Progress
@@ -598,13 +599,17 @@ def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
         with sabotage.planted():
             try:
                 began.execute()
+                if not began.violations:
+                    # The brokers get the time to raise an alarm about the last entries.
+                    began.cluster.run_for(VERDICT_HEARTBEATS * began.cluster.settings.heartbeat)
+                    began.violations += differing_hashes(began.cluster)
             except (Divergence, Spinning) as error:
                 began.abort("simulation-diverged", str(error))
             except HoldfastError as error:
                 began.abort("unhandled-error", repr(error))
         return Outcome(
             plan.seed,
-            tuple(began.violations),
+            (*unplanted_alarms(began.cluster), *began.violations),
             began.cluster.world.now - BEGIN,
             began.trace(),
             began.summary(),

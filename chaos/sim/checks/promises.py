@@ -21,6 +21,7 @@ PROMISES: dict[str, str] = {
     "leader-silent": "A leader gives its followers signs of life in time, however much it has to do.",
     "disk-stall": "No step of an event loop or an engine waits long for the disk.",
     "node-halted": "A node halts for a fault of its own disk only.",
+    "states-differ": "No broker reports differing states, unless the simulator has made them differ.",
     "unhandled-error": "No error of ours ends in a loop's handler.",
     "history-unnamed": "A new cluster has its history id before it applies an operation.",
     "histories-mixed": "Different histories have different ids, and do not change each other's logs.",

@@ -23,7 +23,7 @@ class Twin:
             start=False,
             spares=len(original.ids) - founders,
         )
-        twin.spares = set(original.spares)
+        twin.spares, twin.alarms = set(original.spares), original.alarms
         twin.bucket.calm()
         for node_id, node in original.nodes.items():
             copy = twin.nodes[node_id]

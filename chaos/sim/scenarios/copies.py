@@ -46,6 +46,7 @@ class Copies(Restores):
         self._staging = SimCluster(
             len(cluster.ids), seed=plan.seed + 1, settings=cluster.settings, machine=StateMachine, start=False
         )
+        self._staging.alarms = cluster.alarms
         self._acked: list[bytes] = []
 
     def execute(self) -> None:
