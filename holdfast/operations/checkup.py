@@ -278,6 +278,9 @@ class _Checks:
             return [], ""
         if any(each.info is None or each.role in ("joining", "diverged") for each in health.brokers):
             return [], "not every broker serves its data"
+        if any(each.info and each.info.state_difference for each in health.brokers):
+            # The cure for digests sides with the majority, which may be wrong if its release has a bug.
+            return [], "the brokers have found the difference themselves"
         try:
             return list(of_digests(await compare_replicas(self._bus, "", _DIGESTS_SECONDS, rounds=2))), ""
         except PermissionDeniedError:

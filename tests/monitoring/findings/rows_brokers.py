@@ -502,13 +502,7 @@ async def a_row_that_fails_its_check(scene):
 async def records_that_have_differed_since_an_earlier_release(scene):
     bus = await scene.begin(3)
     await bus.publish("orders", b"one")
-    await bus.replica_digests()
-    await scene.stop(node_id := await scene.follower())
-    with open_existing(scene.folder / node_id) as (store, _, _):
-        topic_id, partition, state = next(scan_states(store.writer()))
-        write_state(store.writer(), topic_id, partition, structs.replace(state, digest=bytes(range(16))))
-        store.commit()
-    await scene.start(node_id)
+    await change_digest(scene, node_id := await scene.follower())
     assert f"The other brokers agree, so refill {node_id}." in (yield).advice
     await refill(scene, node_id)
 
@@ -528,10 +522,25 @@ async def a_broker_that_the_majority_contradicts(scene):
 async def a_difference_between_two_releases(scene):
     await scene.begin(3)
     scene.patch.setattr(wiring, "version", lambda _: "1.2.99")
-    await diverge(scene, node_id := await scene.follower())
+    await change_digest(scene, node_id := await scene.follower())
+    await diverge(scene, node_id)
     assert "run different releases" in (yield).advice
+    # The digests differ too, but `doctor` must not advise refilling what may be the only correct broker.
+    assert "digests_differ" not in await scene.doctor(lambda found: "states_differ" in found)
     scene.patch.undo()
     await refill(scene, node_id)
+
+
+async def change_digest(scene, node_id):
+    """Give a broker another digest of one partition."""
+    await scene.bus.replica_digests()  # The broker has then applied all earlier entries.
+    await scene.stop(node_id)
+    with open_existing(scene.folder / node_id) as (store, _, _):
+        topic_id, partition, state = next(scan_states(store.writer()))
+        write_state(store.writer(), topic_id, partition, structs.replace(state, digest=bytes(range(16))))
+        store.commit()
+    await scene.start(node_id)
+    await eventually(scene.bus.cluster_health, lambda it: it.may_fail == 1)
 
 
 async def diverge(scene, node_id):
