@@ -129,7 +129,9 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     pauses = pauses_of(groups or (behind.groups if isinstance(behind, Summary) else ()))
     on_time = _on_time(diagnoses)
     space = space_of(health, activity)
-    sparse, notes = of_slack(health, activity)
+    unhinted, hint_notes = of_hints(health)
+    sparse, slack_notes = of_slack(health, activity)
+    notes = [*hint_notes, *slack_notes]
     expiry = findings.next_expiry(activity, tokens, now, bus.options.ca)
     found = [*findings.of_cluster(health, activity, expiry, now, is_leader_silent=is_silent)]
     differences, uncompared = await checks.digests(health) if whole else ([], "")
@@ -142,7 +144,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
         *of_slow_leader(health),
         *of_slow_followers(health),
         *islice(filter(None, map(_outage, diagnoses.values())), 2 * limit),
-        *of_hints(health),
+        *unhinted,
         *sparse,
         *of_sites(health),
         *findings.of_copies(health),

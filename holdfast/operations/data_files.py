@@ -1,8 +1,7 @@
 """Judges how the brokers read their data files, and how well they fill them."""
 
-from collections.abc import Iterator
-
 from holdfast import Activity, ClusterHealth
+from holdfast.common.read_hints import OTHER_PLATFORM
 from holdfast.operations.findings import Finding
 from holdfast.text.shell import command
 from holdfast.text.sizes import human_bytes
@@ -14,15 +13,22 @@ _NOTED_BYTES = 4 << 20
 _URGENT_BYTES, _URGENT_OF_QUOTA = 1 << 30, 0.05
 
 
-def of_hints(health: ClusterHealth) -> Iterator[Finding]:
-    """Yield one finding for each reason why brokers read cold data without hints."""
+def of_hints(health: ClusterHealth) -> tuple[list[Finding], list[Finding]]:
+    """Name each reason why brokers read cold data without hints.
+
+    Returns:
+        The findings that a person can cure, and those that only another machine cures, which are notes.
+    """
     brokers: dict[str, list[str]] = {}
     for broker in health.brokers:
         if broker.info is not None and broker.info.hints_off:
             brokers.setdefault(broker.info.hints_off, []).append(broker.node_id)
+    curable: list[Finding] = []
+    lasting: list[Finding] = []
     for advice, names in brokers.items():
         title = f"Reads of old data may delay other calls on {', '.join(names)}"
-        yield Finding("hints_off", "warn", title, advice)
+        (lasting if OTHER_PLATFORM in advice else curable).append(Finding("hints_off", "warn", title, advice))
+    return curable, lasting
 
 
 def of_slack(health: ClusterHealth, activity: Activity) -> tuple[list[Finding], list[Finding]]:

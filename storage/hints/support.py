@@ -10,6 +10,7 @@ from pathlib import Path
 
 import lmdb
 
+from holdfast.common.read_hints import OTHER_PLATFORM
 from holdfast.storage.hints.call_filter import forbidden_call
 from holdfast.storage.hints.layout import MISREAD, PAGE_HEADER, LayoutError, Tree
 from holdfast.storage.hints.page_cache import PageCache
@@ -33,8 +34,9 @@ def open_page_cache(path: Path, waits: Waits) -> PageCache:
     Raises:
         NoHintsError: hints cannot work, so the caller must leave the kernel's read-ahead on.
     """
-    if sys.platform != "linux" or not hasattr(os, "posix_fadvise"):
-        raise NoHintsError("they need Linux", "run the broker on Linux")
+    is_usual_processor = sys.byteorder == "little" and sys.maxsize > 1 << 32
+    if sys.platform != "linux" or not is_usual_processor or not hasattr(os, "posix_fadvise"):
+        raise NoHintsError(OTHER_PLATFORM, "run the broker on such a machine")
     _check_filter()
     try:
         _check_layout()
@@ -42,7 +44,7 @@ def open_page_cache(path: Path, waits: Waits) -> PageCache:
     except MISREAD as error:
         raise NoHintsError(
             "this build of LMDB has an unknown layout",
-            "install the wheel of the package lmdb from PyPI, on a 64-bit little-endian machine",
+            "install the wheel of the package lmdb from PyPI",
         ) from error
     except (OSError, lmdb.Error) as error:
         raise NoHintsError(

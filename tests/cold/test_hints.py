@@ -237,7 +237,7 @@ def test_misread_pages_change_no_result_and_no_hint_leaves_the_file(stores, monk
         ("layout", "unknown layout"),
         ("kernel", "does not tell which pages are cached"),
         ("permission", "not permitted"),
-        ("system", "need Linux"),
+        ("system", "need 64-bit little-endian Linux"),
     ],
 )
 def test_the_read_ahead_stays_on_where_hints_cannot_work(stores, monkeypatch, caplog, cause, reason):
@@ -250,7 +250,7 @@ def test_the_read_ahead_stays_on_where_hints_cannot_work(stores, monkeypatch, ca
     elif cause == "permission":
         monkeypatch.setattr(PageCache, "holds", Mock(side_effect=PermissionError("not permitted")))
     else:
-        monkeypatch.setattr(support, "sys", Mock(platform="darwin"))
+        monkeypatch.setattr(support, "sys", Mock(platform="darwin", byteorder="little", maxsize=sys.maxsize))
     store = stores.open(level=10)
     (index,) = append(store, [LARGE])
     assert store._side.environment.env.flags()["readahead"]
