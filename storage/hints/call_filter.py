@@ -15,8 +15,9 @@ from pathlib import Path
 _STATUS = Path("/proc/thread-self/status")
 _PATIENCE_SECONDS = 30
 _REFUSED = 3
+_ALLOWED = "allowed"
 
-#: This script prints the name of each call before it makes that call.
+#: This script prints the name of each call before it makes that call, and ``_ALLOWED`` after the last.
 _PROBE = f"""
 import ctypes, sys
 libc, long = ctypes.CDLL(None), ctypes.c_long
@@ -29,6 +30,7 @@ def attempt(name, call, *arguments):
 
 attempt("memfd_create", libc.memfd_create, b"probe", 0)
 attempt("mincore", libc.mincore, None, long(0), None)
+print("{_ALLOWED}")
 """
 
 
@@ -49,10 +51,10 @@ def forbidden_call() -> str:
         )
     except subprocess.TimeoutExpired:
         raise OSError(f"it gave no answer in {_PATIENCE_SECONDS} s") from None
-    if done.returncode == 0:
-        return ""
-    if done.stdout and done.returncode in (_REFUSED, -signal.SIGSYS):
-        return done.stdout.split()[-1].decode()
+    # The status 0 proves nothing, because a process that ignores SIGCHLD gets it for a killed child too.
+    if (words := done.stdout.split()) and done.returncode in (0, _REFUSED, -signal.SIGSYS):
+        last = words[-1].decode()
+        return "" if last == _ALLOWED else last
     raise OSError(f"it ended with status {done.returncode}")
 
 

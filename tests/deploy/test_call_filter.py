@@ -97,6 +97,18 @@ def test_a_broker_runs_under_the_usual_filter_of_systemd(serve):
     assert bool(advice) == ("mincore" not in calls)
 
 
+@needs_libseccomp
+def test_a_killed_child_is_noticed_even_if_its_exit_status_is_lost(tmp_path):
+    """A process inherits an ignored SIGCHLD from its launcher, and then sees the status 0 for each child."""
+    program = (
+        "import runpy, signal; signal.signal(signal.SIGCHLD, signal.SIG_IGN); "
+        f"print(runpy.run_path({call_filter.__file__!r})['forbidden_call']())"
+    )
+    under_filter = [sys.executable, Path(__file__).with_name("filtered.py"), "kill", "deny", "mincore"]
+    said = subprocess.check_output([*under_filter, sys.executable, "-c", program], cwd=tmp_path, text=True)
+    assert said == "mincore\n"
+
+
 @pytest.fixture
 def status(tmp_path, monkeypatch):
     """Return the file that stands for the kernel's status of this thread."""
@@ -116,7 +128,7 @@ def test_only_a_possible_filter_costs_a_child_process_and_only_once(status, monk
     assert started.call_count == children
 
 
-@pytest.mark.parametrize("python", ["/no/python", "/bin/false"])
+@pytest.mark.parametrize("python", ["/no/python", "/bin/false", "/bin/true"])
 def test_hints_stay_off_if_the_child_process_gives_no_answer(status, monkeypatch, python):
     monkeypatch.setattr(sys, "executable", python)
     with pytest.raises(support.NoHintsError, match="the child process that tests it failed"):
