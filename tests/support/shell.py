@@ -44,7 +44,9 @@ def alone(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 def command_line(endpoint: str, folder: Path, release: Path | None = None) -> Holdfast:
     """Return a function that runs the commands in a release's tree, or else today's commands."""
 
-    def run(*arguments: str, stdin: str | None = None, status: int = 0) -> subprocess.CompletedProcess[str]:
+    def run(
+        *arguments: str, stdin: str | None = None, status: int | tuple[int, ...] = 0
+    ) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(
             [sys.executable, "-W", "error", "-m", "holdfast.cli", *arguments],
             cwd=folder,
@@ -56,7 +58,8 @@ def command_line(endpoint: str, folder: Path, release: Path | None = None) -> Ho
             timeout=60,
             check=False,
         )
-        assert done.returncode == status, f"{arguments}: {done.returncode}\n{done.stdout}\n{done.stderr}"
+        allowed = status if isinstance(status, tuple) else (status,)
+        assert done.returncode in allowed, f"{arguments}: {done.returncode}\n{done.stdout}\n{done.stderr}"
         # A log indents the traceback of a failed record, so one in the first column is a crash.
         assert "\nTraceback" not in f"\n{done.stderr}"
         return done

@@ -8,14 +8,15 @@ import pytest
 from holdfast.cli.framework.addressing import resolve
 from holdfast.cli.framework.help_pages import examples
 from holdfast.cli.run import command_tree
+from tests.support.steady_machine import OF_THE_MACHINE
 
 
 @pytest.mark.release
 def test_the_examples_do_what_they_show(alone, tmp_path):
-    def follow(name, *more):
+    def follow(name, *more, status=0):
         command, _ = resolve(command_tree(), name.split())
         lines = [shlex.split(line)[1:] for line in examples(command.help)]
-        return [alone(*line, *more).stdout for line in lines]
+        return [alone(*line, *more, status=status).stdout for line in lines]
 
     follow("topic create")
     assert "90d" in follow("topic update")[0]
@@ -34,7 +35,8 @@ def test_the_examples_do_what_they_show(alone, tmp_path):
     assert "orders.dead" in follow("group describe")[0]
     follow("group seek", "--yes")
     follow("cluster status")
-    follow("doctor")
+    _, report = follow("doctor", status=(0, 3))
+    assert {each["kind"] for each in json.loads(report)["findings"]} <= OF_THE_MACHINE
 
     facts = {"group": "billing", "topic": "orders", "partition": "0", "offset": "0", "attempts": "5"}
     facts["errors"] = json.dumps([[1_700_000_000_000_000, "TimeoutError"]])

@@ -13,11 +13,13 @@ from holdfast.operations.checkup import check_up
 from tests.support.brokers import three
 from tests.support.secure_clients import secured
 from tests.support.shell import command_line
+from tests.support.steady_machine import steady_machine
 from tests.support.waiting import eventually
 
 
 @pytest.mark.not_with_secure("gives the command no certificate")
-async def test_the_exit_status_follows_the_loss_of_brokers(tmp_path):
+async def test_the_exit_status_follows_the_loss_of_brokers(tmp_path, monkeypatch):
+    steady_machine(monkeypatch)
     async with three(tmp_path) as (brokers, _):
         status = (await connect(brokers[0].client_address).cluster_health()).info
         first, second, leader = sorted(brokers, key=lambda it: it.client_address == status.leader_address)
@@ -41,11 +43,12 @@ async def test_the_exit_status_follows_the_loss_of_brokers(tmp_path):
 
 
 @pytest.mark.not_with_secure("has certificates of its own")
-async def test_doctor_warns_a_caller_with_limited_grants_that_the_check_was_partial(tmp_path):
+async def test_doctor_warns_a_caller_with_limited_grants_that_the_check_was_partial(tmp_path, monkeypatch):
     async def titles(bus):
         found = (await check_up(bus, limit=5, whole=True)).findings
         return [finding.title for finding in found if "certificate" not in finding.title]
 
+    steady_machine(monkeypatch)
     async with secured(tmp_path) as cluster:
         await cluster.topics("orders", "dead")
         await cluster.admin.publish("orders", b"1")

@@ -36,6 +36,7 @@ from holdfast.storage.partitions import scan_states, write_state
 from holdfast.storage.port import Table
 from holdfast.v1.methods import Cluster, Monitoring
 from tests.support.single_records import publish_singly
+from tests.support.steady_machine import timed_write
 from tests.support.waiting import eventually
 
 from .scene import free_addresses, row
@@ -211,17 +212,15 @@ async def a_follower_with_a_slow_disk(scene):
 async def a_disk_that_stalls_three_times(scene):
     await scene.begin()
     for _ in range(3):
-        scene.brokers["n1"].engine._disk.write(partial(scene.skip, 0.7))
+        timed_write(scene.brokers["n1"].engine._disk, partial(scene.skip, 0.7))
     assert "3 times in ten minutes" in (yield).title
     scene.skip(600)
 
 
 @row("processor_wait")
 async def a_broker_at_its_cpu_limit(scene):
-    scene.patch.setattr("holdfast.rpc.process.broker.starved_seconds", lambda _: starved_s)
-    starved_s = 0.0
     await scene.begin()
-    starved_s = 45.0
+    scene.starved_s = 45.0
     assert (yield).title == "Broker n1 waits for a processor 75% of the time"
     scene.skip(61)
 

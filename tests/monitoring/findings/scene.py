@@ -22,6 +22,7 @@ from holdfast.rpc.telemetry import source
 from tests.support import prometheus
 from tests.support.brokers import until_all_vote
 from tests.support.clocks import SkippingClock
+from tests.support.steady_machine import steady_machine
 from tests.support.waiting import eventually
 
 ROWS = []
@@ -74,6 +75,8 @@ class Scene(AsyncExitStack):
         self.meanwhile = None
         #: Service discovery does not know these brokers.
         self.undiscovered = set()
+        #: Each broker has waited for a processor for this many seconds.
+        self.starved_s = 0.0
         self.folder, self.patch, self.clock = folder, monkeypatch, _BrokerClock()
         self.brokers, self.settings, self.security, self.endpoints = {}, {}, {}, []
         self.push_async_callback(self._stop_all)
@@ -81,6 +84,7 @@ class Scene(AsyncExitStack):
         lasting.chdir(folder)
         # A commit during which the clock skips would count as slow.
         lasting.setattr(CommitTimes, "take", lambda _: None)
+        steady_machine(lasting, lambda: self.starved_s)
         # The brokers share their event loop with the test, which keeps that loop busy.
         lasting.setattr(LoopLag, "watch", lambda _: asyncio.sleep(0))
         lasting.setattr(source, "_wall_us", self.clock.wall_us)

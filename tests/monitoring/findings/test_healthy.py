@@ -9,6 +9,7 @@ import pytest
 from holdfast import GroupDefinition, RetryLater
 from holdfast.operations.checkup import check_up
 from holdfast.outbox import Relay, SqliteOutbox
+from holdfast.storage.lmdb_store import LmdbStore
 from tests.support.brokers import until_all_vote
 from tests.support.prometheus import needs_promtool
 from tests.support.waiting import eventually
@@ -200,3 +201,19 @@ async def test_a_healthy_situation_is_silent(situation, tmp_path, monkeypatch):
     async with Scene(tmp_path, monkeypatch, scraped=True) as scene:
         await situation(scene)
         assert await scene.firing() == {}
+
+
+@pytest.mark.not_with_secure("has a broker of its own")
+async def test_a_skip_of_the_clock_during_a_commit_is_no_finding(tmp_path, monkeypatch):
+    async with Scene(tmp_path, monkeypatch) as scene:
+        bus = await scene.begin()
+        show, skips = LmdbStore.show, [0.5] * 3
+
+        def skip_and_show(store):
+            scene.skip(skips.pop() if skips else 0)
+            show(store)
+
+        monkeypatch.setattr(LmdbStore, "show", skip_and_show)
+        while skips:
+            await bus.publish("orders", b"1")
+        await stay_healthy(scene, 1)
