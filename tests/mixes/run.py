@@ -293,9 +293,10 @@ class _Scenes:
         """Return how long so many records may take without any recall, if one of them fails once."""
         mix = self._mix
         pace = max(QUICK, self._interval())
-        # A record may wait and be halved once in each worker. The retry and a replay's turns come on top.
+        # A record may wait and be halved once in each worker. The retry comes on top.
         in_worker = mix.get("max_wait", 0) + QUICK * math.log2(2 * mix.get("batch", 1))
-        turns = records + 2 + self._operator.has_replay * (2 + records / 10)
+        # A replay takes the slot whenever the worker has no live record, so at most once for each record.
+        turns = (records + 2) * (1 + self._operator.has_replay)
         return turns * pace + mix.get("workers", 1) * in_worker + 2 * BACKOFF
 
     async def _storm(self):
