@@ -18,7 +18,8 @@ from holdfast.cluster.delivery.dead_letters.record_format import Letter, Plain
 from holdfast.cluster.delivery.dead_letters.redrive import Found, settle_step
 from holdfast.cluster.group_definition import Definition, Ordering
 from holdfast.cluster.routing.rule import GROUP_PREFIX, Rule
-from holdfast.cluster.state.group_view import definition_of
+from holdfast.cluster.state.group_positions import with_fixed_start
+from holdfast.cluster.state.group_view import definition_of, stored
 from holdfast.cluster.state.route_view import find_route
 from holdfast.cluster.topic_schema import SchemaSource, load_schema
 from holdfast.common.feature_levels import REDRIVES
@@ -177,6 +178,8 @@ class Redrive:
         if name not in self._groups:
             row = groups.read(reader, name) if name else None
             definition = (row and definition_of(row)) or Definition()
+            if row is not None:
+                definition = with_fixed_start(definition, stored(row).created_after)
             condition = Condition(definition.where) if definition.where else None
             self._groups[name] = None if row is None else _Group(definition, condition)
         return self._groups[name]

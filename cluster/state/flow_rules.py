@@ -127,6 +127,11 @@ class FlowEdit:
         self._ranges += above
         return concerned
 
+    @property
+    def has_position(self) -> bool:
+        """Tell whether the group had a position in this partition before this edit."""
+        return self._committed is not None
+
     def raise_floor(self, offset: int) -> None:
         """Settle all records below ``offset``. The floor never moves back."""
         self._asked = True

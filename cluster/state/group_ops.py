@@ -15,7 +15,7 @@ from holdfast.cluster.state.replay_ops import check_deletable, follow_definition
 from holdfast.cluster.state.route_circles import check_group_closes_no_circle
 from holdfast.cluster.state.seek import clear_flow
 from holdfast.cluster.state.worker_options import note_origins
-from holdfast.common.feature_levels import ANY_LETTER_LIMIT, CAVEATS, REVISIONS
+from holdfast.common.feature_levels import ANY_LETTER_LIMIT, CAVEATS, FIXED_STARTS, REVISIONS
 from holdfast.errors import (
     FailedPreconditionError,
     GroupConflictError,
@@ -66,6 +66,9 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
         _note_changes(context, about, wanted, has)
     else:
         about.created_at_us = context.time_us
+        if context.level >= FIXED_STARTS.level and not op.implicit:
+            # Records of this very entry count as new, because one of them may follow this operation.
+            about.created_after = context.index - 1
     check_group_closes_no_circle(w, name, wanted)
     about.definition.CopyFrom(group_definition.to_message(wanted))
     note_origins(

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 
+from msgspec.structs import replace
+
 from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.group_view import definition_of, stored
@@ -97,5 +99,28 @@ def reading_rules(stored_definition: bytes) -> tuple[Definition | None, bool]:
     Metrics ask for the lag of many groups again and again, whose definitions hardly ever change.
     """
     row = GroupRow(definition=stored_definition)
-    about = stored(row)
-    return None if about.implicit else definition_of(row), bool(about.topics_seen)
+    about, definition = stored(row), definition_of(row)
+    if about.implicit or definition is None:
+        return None, bool(about.topics_seen)
+    return with_fixed_start(definition, about.created_after), bool(about.topics_seen)
+
+
+def with_fixed_start(definition: Definition, created_after: int) -> Definition:
+    """Return a definition whose start "latest" is replaced by the cut at which its group was created.
+
+    For example, entry 900 creates a group at "latest", and its first member joins at entry 950. The group
+    then starts at the cut 899, so it gets the records in between, also those of a topic that is new by then.
+    A group from before feature level 11 has no such cut, and starts at its first join.
+    """
+    if not (definition.start_latest and created_after):
+        return definition
+    return replace(definition, start_latest=False, start_cut=(b"", created_after))
+
+
+def fixed_start(reader: Reader, group: str, topic: TopicRow, partition: int) -> int:
+    """Return the start in a partition of a group that was created at "latest"; 0 for any other group."""
+    row = groups.read(reader, group) or GroupRow()
+    definition, late = reading_rules(row.definition)
+    if definition is None or definition == definition_of(row):
+        return 0
+    return indexed_start(reader, definition, topic, partition, late=late)

@@ -17,6 +17,7 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.delays import check_delays, store_delays
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.flow_rules import FlowEdit, open_flow, ranges_of
+from holdfast.cluster.state.group_positions import fixed_start
 from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.idempotency import RepeatedKeysError
 from holdfast.cluster.state.lineage import note_copies
@@ -201,6 +202,9 @@ def _check_flow(context: EntryContext, group: str, flow: log_pb2.FlowSettle) -> 
     if edit.state.start_offset > edit.floor:
         # Records that retention has removed count as settled, so move the committed offset past them.
         edit.raise_floor(edit.state.start_offset)
+    if not edit.has_position and (start := fixed_start(context.w, group, edit.topic, flow.partition)):
+        # This edit gives the group its first position, which must not lie before its start.
+        edit.raise_floor(start)
     concerned = edit.settle(ranges)
     edit.close()
     return edit, concerned

@@ -522,7 +522,7 @@ class GroupFloor(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., floor: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
-    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries", "revision", "skipped_letters", "letter_skipped_at", "before_workers", "paused_at_us")
+    __slots__ = ("definition", "implicit", "created_at_us", "topics_seen", "replay", "missed", "filter_errors", "filter_changed_at", "dead_letter_changed_at", "handled", "dead", "missed_records", "redeliveries", "revision", "skipped_letters", "letter_skipped_at", "before_workers", "paused_at_us", "created_after")
     class MissedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -548,6 +548,7 @@ class GroupRow(_message.Message):
     LETTER_SKIPPED_AT_FIELD_NUMBER: _ClassVar[int]
     BEFORE_WORKERS_FIELD_NUMBER: _ClassVar[int]
     PAUSED_AT_US_FIELD_NUMBER: _ClassVar[int]
+    CREATED_AFTER_FIELD_NUMBER: _ClassVar[int]
     definition: _bus_pb2.GroupDefinition
     implicit: bool
     created_at_us: int
@@ -566,7 +567,8 @@ class GroupRow(_message.Message):
     letter_skipped_at: int
     before_workers: _bus_pb2.GroupDefinition
     paused_at_us: int
-    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., skipped_letters: _Optional[_Union[_groups_pb2.SkippedLetters, _Mapping]] = ..., letter_skipped_at: _Optional[int] = ..., before_workers: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., paused_at_us: _Optional[int] = ...) -> None: ...
+    created_after: int
+    def __init__(self, definition: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., implicit: bool = ..., created_at_us: _Optional[int] = ..., topics_seen: _Optional[_Iterable[int]] = ..., replay: _Optional[str] = ..., missed: _Optional[_Mapping[int, int]] = ..., filter_errors: _Optional[_Union[_groups_pb2.FilterErrors, _Mapping]] = ..., filter_changed_at: _Optional[int] = ..., dead_letter_changed_at: _Optional[int] = ..., handled: _Optional[int] = ..., dead: _Optional[int] = ..., missed_records: _Optional[_Union[_groups_pb2.MissedRecords, _Mapping]] = ..., redeliveries: _Optional[_Iterable[_Union[_groups_pb2.Redeliveries, _Mapping]]] = ..., revision: _Optional[int] = ..., skipped_letters: _Optional[_Union[_groups_pb2.SkippedLetters, _Mapping]] = ..., letter_skipped_at: _Optional[int] = ..., before_workers: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., paused_at_us: _Optional[int] = ..., created_after: _Optional[int] = ...) -> None: ...
 
 class PauseGroupOp(_message.Message):
     __slots__ = ("group", "paused")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 
@@ -185,10 +186,19 @@ async def test_a_letter_that_its_group_would_not_read_stays_listed(bus, test):
     assert "does not read" in await refusal(bus)
     await bus.delete_group("mail")
     assert "no group 'mail'" in await refusal(bus)
-    await bus.create_group("mail", GroupDefinition(topics=["shop.orders"], start="latest"))
+    tomorrow = test.clock.now() + timedelta(days=1)
+    await bus.create_group("mail", GroupDefinition(topics=["shop.orders"], start=tomorrow))
     assert "has not begun" in await refusal(bus)
     await bus.redrive_dead_letters("shop.dead", to="ledger")
     assert await handled(test, "ledger") == [b"old"]
+
+
+async def test_a_group_that_was_created_again_at_latest_gets_its_copy(bus, test):
+    await test.advance(60)
+    await bus.delete_group("mail")
+    await bus.create_group("mail", GroupDefinition(topics=["shop.orders"], start="latest"))
+    await bus.redrive_dead_letters("shop.dead")
+    assert await take(bus, "mail") == [b"old"]
 
 
 async def test_a_deletion_is_redriven_whatever_a_json_filter_says(bus):

@@ -185,6 +185,9 @@ class _Scenes:
             shared = {it.name: options[it.name] for it in fields(GroupDefinition) if it.name in options}
             sources = {"patterns": "t.*"} if mix.has("patterns") else {"topics": topics_of(mix)}
             await client.create_group(GROUP, GroupDefinition(**shared | sources))
+            if mix.get("start") == "latest":
+                # The group has started, although none of its workers has.
+                await self._publish(self._of_one_tenant(["healthy"], is_old=True))
         self._history.limits += [(0.0, name, size_of(mix.get(name))) for name in LIMITS if mix.has(name)]
         for _ in range(mix.get("workers", 1)):
             Worker(bus, self._history, options, self._workers)

@@ -14,6 +14,7 @@ from holdfast.cluster.delivery.dead_letters.redrive import Found
 from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition, Semantics
 from holdfast.cluster.log_cursor import read_decoded
+from holdfast.cluster.state.group_positions import with_fixed_start
 from holdfast.cluster.state.group_view import definition_of, stored
 from holdfast.common.pattern_letters import is_nested
 from holdfast.common.redrives import addressee
@@ -172,7 +173,7 @@ def _caveats_before_filter(
             yield groups_pb2.RECORD_CAVEAT_FILTERED  # Older clients would otherwise show the record as done.
         else:  # The group names the topic now, but may have skipped the record before.
             yield groups_pb2.RECORD_CAVEAT_FILTER_CHANGED
-    if _is_before_start(definition, about.created_at_us, record):
+    if _is_before_start(with_fixed_start(definition, about.created_after), about.created_at_us, record):
         yield groups_pb2.RECORD_CAVEAT_BEFORE_START
     # A seek may have skipped the record. Or the record is a copy that was redriven before the seek, and the
     # group may have got the original instead.

@@ -53,6 +53,7 @@ class GroupRows(msgspec.Struct):
         definition: None if the group has only committed offsets, and was never defined.
         flows: the rows of the partitions in which the group has a position.
         created_us: the time of creation, which tells the group from a deleted one of the same name.
+        created_after: the cut of its creation, for ``with_fixed_start``.
         replay: the name of its latest named replay, or an empty string.
     """
 
@@ -66,6 +67,7 @@ class GroupRows(msgspec.Struct):
     replay: str = ""
     before_workers: bus_pb2.GroupDefinition | None = None
     is_paused: bool = False
+    created_after: int = 0
 
 
 def read_group(reader: Reader, name: str) -> GroupRows | None:
@@ -110,6 +112,7 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
         about.replay,
         about.before_workers if about.HasField("before_workers") else None,
         about.paused_at_us > 0,
+        about.created_after,
     )
 
 

@@ -121,8 +121,9 @@ class ResolvingCalls(Calls):
     async def skip_records(self, group: str, topic: str, partition: int, offsets: Iterable[int]) -> None:
         """Settle records of a group without delivering them. After an error, some may already be settled.
 
-        If the group has never run, it then reads this partition from the first record, whatever its ``start``
-        is. ``discard_record`` keeps that start.
+        A group that has never run keeps the start "latest", if it was created at feature level 11 or later.
+        With another start, it then reads this partition from the first record. ``discard_record`` keeps
+        every start.
 
         Raises:
             AlreadySettledError: the group has settled one of the records.

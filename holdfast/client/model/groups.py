@@ -72,7 +72,8 @@ class GroupDefinition:
         dead_letter: topic that takes records after their last attempt.
         start: where the group starts in the topics that exist when its first member joins: "earliest"
             (default), "latest", a datetime with a time zone, or a cut. ``create_group`` and ``put_group``
-            also take a ``GroupPosition``.
+            also take a ``GroupPosition``. "latest" means the moment of the group's creation; for a group from
+            before feature level 11, it means the moment of that first join.
         max_unacked: how far delivery may run ahead of a partition's oldest unsettled record. The default is
             50,000 records and the maximum 200,000. With ``fair_by`` or ``where``, both are 1,000,000. A limit
             of 50,000 or more counts only unsettled records, but delivery runs at most 1,000,000 records

@@ -32,7 +32,7 @@ class GroupState:
     Attributes:
         generation: the generation of the group's stored rows.
         defined: the group has a definition.
-        created_us: when the group was created.
+        created_us, created_after: when the group was created, as a time and as a cut.
         before_workers: the former values of the options that workers have set, for the Welcome.
         implicit: the group was defined for members that sent no definition.
         unstored: the rows that cannot be stored yet, or None if all are stored.
@@ -59,7 +59,7 @@ class GroupState:
         #: If true, each partition has one owner, which alone is sent its records. ``redefine`` sets this.
         self.owned = self.definition.ordering == Ordering.PARTITION
         self.defined = False
-        self.created_us = 0
+        self.created_us = self.created_after = 0
         self.before_workers: bus_pb2.GroupDefinition | None = None
         self.implicit = False
         self.unstored: UnstoredRows | None = None

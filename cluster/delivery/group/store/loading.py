@@ -213,7 +213,7 @@ class Loading:
                 state.reassign()
         state.generation = rows.generation
         state.implicit = rows.implicit
-        state.created_us = rows.created_us
+        state.created_us, state.created_after = rows.created_us, rows.created_after
         state.before_workers = rows.before_workers
         state.topics_seen = rows.topics_seen
         if rows.definition is not None and rows.definition != state.definition:
