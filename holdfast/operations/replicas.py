@@ -28,6 +28,7 @@ _REFILL = (
     "To refill a broker, stop it, and check that `holdfast cluster status` still shows a leader. Move its "
     "data directory aside, and start it with an empty one, with --join unless it has the setting `members`."
 )
+_UPGRADED = "If the brokers run different releases, the majority may have a bug, so check its records first."
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +83,7 @@ class DigestView:
             if 2 * count > len(self.nodes)
             else "No majority agrees, so choose the broker to keep, let it lead, and refill the others"
         )
-        return f"{which}. {_REFILL}"
+        return f"{which}. {_REFILL} {_UPGRADED}"
 
 
 async def compare_replicas(bus: Client, topic: str, timeout: float, rounds: int = _ROUNDS) -> DigestView:
