@@ -11,19 +11,22 @@ import os
 import shutil
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from holdfast import Client, GroupDefinition
-from holdfast.chaos.sim.cluster import Divergence, SimCluster, SimNode
+from holdfast.chaos.damage.writes import LOCAL, NotingMachine, Writes
+from holdfast.chaos.sim.cluster import Alarm, Divergence, SimCluster, SimNode
 from holdfast.chaos.sim.environment.disk import SimStore
 from holdfast.chaos.sim.services import Front
 from holdfast.client.options import ClientOptions
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.scrub import Scrub
-from holdfast.cluster.state.machine import ApplyError, StateMachine
+from holdfast.cluster.state.machine import ApplyError
 from holdfast.errors import DeadlineExceededError, HoldfastError, StorageError
+from holdfast.storage import state_hash
 from holdfast.storage.damage import START_OVER
 from holdfast.storage.directory_lock import LOCK_NAME
 from holdfast.storage.identity import open_store
@@ -32,8 +35,6 @@ from holdfast.storage.write_ahead import AHEAD_CHANGES
 
 _T = TypeVar("_T")
 _OPTIONS = ClientOptions(trace_context=False, delivery_timeout=3.0, timeout=3.0, connect_timeout=3.0)
-#: These tables say what each broker keeps of the log, which may differ.
-_LOCAL = (Table.META, Table.JOURNAL, Table.CLUSTER)
 
 #: The ways in which n2 goes down: killed after a write-ahead record, killed after a commit, or stopped.
 ENDINGS = ("kill", "kill-after-commit", "stop")
@@ -74,6 +75,7 @@ class Scene:
         files: what n2 has left in its data directory, by relative path.
         acknowledged: the values that the cluster must keep, in order.
         refusal: the error with which n2 has refused to start or has exited.
+        writes: compares the rows that the brokers write.
     """
 
     def __init__(self, folder: Path, ending: str, seed: int) -> None:
@@ -81,7 +83,10 @@ class Scene:
         self.acknowledged: list[bytes] = []
         self.refusal: HoldfastError | None = None
         settings = EngineSettings(max_level=LATEST)
-        self._sim = sim = _Cluster(3, seed=seed, machine=StateMachine, settings=settings, start=False)
+        self.writes = Writes()
+        self._has_lost_hash = False
+        machine = partial(NotingMachine, self.writes)
+        self._sim = sim = _Cluster(3, seed=seed, machine=machine, settings=settings, start=False)
         self._front = Front(sim)
         self._n2 = sim.nodes["n2"]
         self.start("n1", "n2", "n3")
@@ -157,10 +162,22 @@ class Scene:
                     self._n2.store = cast("SimStore", _Disk(store))
                 if (node := self._sim.start(node_id)).up:
                     self._front.started(node)
+                    self._note_lost_hash(node)
             except HoldfastError as error:
                 self.refusal = error
                 with suppress(KeyError):  # n2 may have failed before it joined the network.
                     self._sim.crash("n2")
+
+    def _note_lost_hash(self, node: SimNode) -> None:
+        """Note it if damage hides a hash that the broker had stored, which then differs by itself."""
+        if node is self._n2 and self.acknowledged:
+            with suppress(StorageError), node.store.read() as reader:
+                self._has_lost_hash = state_hash.read(reader) == state_hash.EMPTY
+
+    def false_alarms(self) -> list[Alarm]:
+        """Return the alarms that blame an intact broker, or all if the brokers have written the same rows."""
+        has_cause = self.writes.differing or self._has_lost_hash
+        return [it for it in self._sim.alarms if not has_cause or (it.has_diverged and it.node_id != "n2")]
 
     def work(self, number: int) -> None:
         """Let n2 scrub, repeat some publishes as a producer would, and publish one more record."""
@@ -208,13 +225,17 @@ class Scene:
             raise Divergence(f"n3 serves {len(known)} of {len(self.acknowledged)} acknowledged records")
 
     def hides_rows(self, tables: list[str]) -> bool:
-        """Tell whether a scan of one of these tables of n2 finds fewer rows than LMDB has counted."""
-        with self._n2.store.read() as ours:
-            return any(sum(1 for _ in ours.scan(table)) < ours.count(table) for table in map(Table, tables))
+        """Tell whether n2 only lacks rows in each of these tables, and finds fewer than LMDB has counted."""
+        with self._n2.store.read() as ours, self._sim.nodes["n3"].store.read() as theirs:
+            for table in map(Table, tables):
+                found = set(ours.scan(table))
+                if len(found) >= ours.count(table) or not found <= set(theirs.scan(table)):
+                    return False
+        return True
 
     def differing_tables(self) -> list[str]:
         """Return the tables in which n2 differs from n3, once all brokers have applied the whole log."""
         self._sim.settle()
         with self._n2.store.read() as ours, self._sim.nodes["n3"].store.read() as theirs:
-            shared = (table for table in Table if table not in _LOCAL)
+            shared = (table for table in Table if table not in LOCAL)
             return [table.value for table in shared if list(ours.scan(table)) != list(theirs.scan(table))]

@@ -19,6 +19,7 @@ _CURES = (
     "empty its data directory",
     "empty it and let",
     "an empty directory",
+    "move its data directory aside",
     "write the line",
     "LOCK and start again",
 )
@@ -79,6 +80,10 @@ def _judge(scene: Scene, log: io.StringIO) -> Outcome:
     damaged = scene.scrub() and scene.scrub()
     scene.work(102)
     refusal = scene.refusal
+    if alarms := scene.false_alarms():
+        return Outcome(FAILED, f"a false alarm: {alarms[0]}")
+    if refusal is None and (indexes := scene.writes.differing):
+        return Outcome(FAILED, f"n2 has written other rows for entry {min(indexes)}, and keeps running")
     if refusal is not None:
         if not any(cure in str(refusal) for cure in _CURES):
             return Outcome(FAILED, f"the refusal names no cure: {refusal}")
