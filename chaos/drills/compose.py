@@ -164,9 +164,15 @@ class ComposeTarget:
 
     async def end(self) -> None:
         if self._compose is not None:
+            await asyncio.to_thread(self._save_logs)
             await asyncio.to_thread(self._compose.run, "down", "--volumes", "--remove-orphans", "-t", "1")
             self._ids.clear()
             self._compose = None
+
+    def _save_logs(self) -> None:
+        """Put the logs where local brokers have theirs, because they go away with the containers."""
+        for node in self.nodes:
+            (self.directory / f"{node}.log").write_text(self.log_tail(node, 1 << 20))
 
     # -- looking ------------------------------------------------------------------
 

@@ -13,6 +13,7 @@ from typing import Protocol
 
 import grpc
 
+from holdfast.chaos.alarms import find_alarms
 from holdfast.chaos.checker import Tally, judge
 from holdfast.chaos.checker import history as told
 from holdfast.chaos.checker.history import History, Violation
@@ -132,6 +133,7 @@ async def perform(
         outcome.recovery_ms = scene.recovery_ms()
         led = [node for _, node, _ in outcome.seen]
         outcome.nodes = tuple(dict.fromkeys([*outcome.nodes, *target.nodes, *led]))
+    outcome.violations += [Violation("states-differ", alarm, -1.0) for alarm in find_alarms(directory)]
     found, outcome.tally = judge(outcome.history)
     outcome.violations += found
     outcome.took = time.monotonic() - began

@@ -9,6 +9,7 @@ from collections.abc import Awaitable
 from pathlib import Path
 
 from holdfast.chaos import proc
+from holdfast.chaos.alarms import find_alarms
 from holdfast.chaos.ports import free_ports
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.s3.servers import FileServer
@@ -102,6 +103,8 @@ class Soak:
                         await self._work(bus)
             finally:
                 cluster.kill_all()
+                for alarm in find_alarms(self._directory):
+                    self._report(alarm)
 
     async def _work(self, bus: Client) -> None:
         for activity in self.activities:

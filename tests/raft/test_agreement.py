@@ -6,6 +6,7 @@ from itertools import count
 
 import pytest
 
+from holdfast.chaos.alarms import find_alarms
 from holdfast.chaos.sim import SimCluster
 from holdfast.chaos.sim.cluster import SimCall
 from holdfast.chaos.sim.sites import two_sites
@@ -455,3 +456,21 @@ def test_an_idle_cluster_writes_nothing_for_its_checks(caplog):
     assert turns
     assert not any(turn.flushed for turn in turns)
     assert not [it for it in caplog.records if it.levelno >= logging.WARNING]
+
+
+@pytest.mark.parametrize(
+    ("voters", "release", "differs"), [(3, "", False), (3, "", True), (2, "", True), (3, "9.9.9", True)]
+)
+def test_the_drills_find_each_kind_of_alarm_in_a_log(tmp_path, caplog, voters, release, differs):
+    sim = begin(voters)
+    node = sim.followers()[0]
+    if release:
+        sim.settings = replace(sim.settings, release=release)
+        sim.restart(node.node_id)
+    if differs:
+        spoil(node)
+    assert write(sim).ok
+    sim.run_for(3.0)
+    (tmp_path / "second").mkdir()
+    (tmp_path / "second" / "n2.log").write_text(f"started\n{caplog.text}stopped\n")
+    assert [alarm.partition(":")[0] for alarm in find_alarms(tmp_path)] == ["second/n2.log"] * differs

@@ -11,6 +11,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from holdfast.chaos.alarms import find_alarms
 from holdfast.chaos.drills.clients.history import ProgramError
 from holdfast.chaos.drills.clients.judge import judge
 from holdfast.chaos.drills.clients.steps import PROGRAM_LOG, Options, perform
@@ -36,6 +37,9 @@ def main(arguments: list[str]) -> int:
     try:
         with unwinding():
             passed = _run(options, directory)
+        for alarm in find_alarms(directory):
+            print(f"FAILED  A broker has a fault, which is not the program's: {alarm}", flush=True)
+            passed = False
         if not passed and (log := directory / PROGRAM_LOG).exists():
             for line in log.read_text(errors="replace").splitlines()[-15:]:
                 _say(f"the program's stderr: {line[:300]}")

@@ -43,3 +43,11 @@ async def test_a_history_that_lacks_a_record_is_not_passed(tmp_path: Path) -> No
             del replica.records[-1]
             replica.end_offset -= 1
     assert "lost-record" in {violation.promise for violation in check(outcome.history)}
+
+
+@pytest.mark.release
+async def test_an_alarm_in_a_brokers_log_fails_a_drill(tmp_path: Path) -> None:
+    (tmp_path / "n2.log").write_text("the state of n2 differs from that of a majority of the voters\n")
+    drill = LeaderKill()
+    outcome = await perform(drill, LocalTarget(tmp_path, drill.size), tmp_path, lambda _: None)
+    assert [violation.promise for violation in outcome.violations] == ["states-differ"]
