@@ -45,6 +45,7 @@ from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.sabotage import NONE, Sabotage
 from holdfast.chaos.sim.scenarios.cold_data import ColdData
 from holdfast.chaos.sim.scenarios.copies import Copies
+from holdfast.chaos.sim.scenarios.diverged import Diverged
 from holdfast.chaos.sim.scenarios.lost_disks import LostDisks
 from holdfast.chaos.sim.scenarios.restores import Restores
 from holdfast.chaos.sim.scenarios.rollbacks import Rollbacks
@@ -94,6 +95,7 @@ _CACHED_S = (0.05, 0.2, 1.0)
 _SCENARIOS: dict[str, type[Scenario]] = {
     "cold_data": ColdData,
     "copies": Copies,
+    "diverged": Diverged,
     "lost_disks": LostDisks,
     "restores": Restores,
     "rollbacks": Rollbacks,

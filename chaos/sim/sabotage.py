@@ -29,6 +29,7 @@ from holdfast.chaos.sim.bugs import (
     copy_bugs,
     cut_bugs,
     delivery_bugs,
+    divergence_bugs,
     erasure_bugs,
     handler_bugs,
     load_bugs,
@@ -360,6 +361,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *cold_bugs.PLANTED,
                 *patience_bugs.PLANTED,
                 *slow_disk_bugs.PLANTED,
+                *divergence_bugs.PLANTED,
             )
         ),
     )

@@ -62,6 +62,11 @@ PROMISES: dict[str, str] = {
     "slow-leader-stays": "A leader hands over if its disk alone is slow.",
     "needless-hand-over": "A leader hands over only to a faster majority, and not soon after another did.",
     "hand-over-loses-records": "After a slow leader's hand-over, a topic has each acknowledged record once.",
+    # With a broker that applies an entry differently.
+    "divergence-unnoticed": "A broker that a majority contradicts gets its verdict within the promised time.",
+    "diverged-leads": "A diverged broker stops leading at once, and is never elected.",
+    "diverged-serves": "A diverged broker serves no records, also after a restart.",
+    "cure-fails": "A diverged broker names a cure, after which topics and groups have every record.",
     # With an archive.
     "archive-unreadable": "The object of every committed chunk is in the store, and is intact.",
     "archive-stuck": "Records that are due are archived once the faults have ended.",

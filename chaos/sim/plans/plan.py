@@ -104,6 +104,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
     "cold_data": (),
     "slow_leader": (),
     "slow_disks": (),
+    "diverged": (),
 }
 
 #: Clients draw more choices in each edition. A saved plan keeps its edition, and so repeats its run.

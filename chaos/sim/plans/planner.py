@@ -180,7 +180,7 @@ def _scenario_plan(seed: int, settings: int, name: str) -> Plan | None:
         kind = rng.choice(SCENARIOS[name])
         faults.append(Fault(number, kind, target, other, round(span, 4), round(rng.random(), 3)))
     choice = rng.randrange(len(SETTINGS)) if settings < 0 else settings
-    spares = rng.randint(1, 3) if name == "site_loss" else None
+    spares = rng.randint(1, 3) if name in ("site_loss", "diverged") else None
     return Plan(seed, nodes, choice, len(faults), tuple(faults), level=LATEST, spares=spares, scenario=name)
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from holdfast.chaos.sim.bugs.planting import replaced, together
 from holdfast.chaos.sim.plans.plan import Plan
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import run
 from holdfast.chaos.sim.sabotage import SABOTAGES, Sabotage
 from holdfast.cluster.levels import LATEST
@@ -44,3 +45,23 @@ def test_hashes_are_compared_at_the_end_even_if_the_brokers_compare_none():
 
 def test_the_hashes_reveal_an_entry_that_replicas_apply_differently():
     assert run(ORDINARY, SABOTAGES["apply_by_chance"]).violations[0].promise == "states-differ"
+
+
+@pytest.mark.parametrize(("seed", "victim"), [(1, "follower"), (3, "standby"), (5, "leader")])
+def test_a_broker_that_diverges_is_stopped_and_cured(seed, victim):
+    outcome = run(make_plan(seed, scenario="diverged"))
+    assert (outcome.violations, f"victim={victim}" in outcome.summary) == ((), True)
+
+
+@pytest.mark.parametrize(
+    ("name", "promise"),
+    [
+        ("hashes_uncompared", "divergence-unnoticed"),
+        ("diverged_may_lead", "diverged-leads"),
+        ("verdict_in_memory", "diverged-serves"),
+    ],
+)
+@pytest.mark.release
+def test_each_missing_safety_measure_breaks_its_own_promise(name, promise):
+    outcome = run(make_plan(1, scenario="diverged"), SABOTAGES[name])
+    assert promise in {found.promise for found in outcome.violations}

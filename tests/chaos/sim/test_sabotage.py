@@ -43,6 +43,7 @@ WANTED: dict[str, set[str]] = {
     "22: callers hang": {"fail_jumped_waiters"},
     "26: a node that forgot votes": {"joining_does_not_vote"},
     "applying is not deterministic": {"apply_by_chance"},
+    "a broker's state differs": {"hashes_uncompared", "diverged_may_lead", "verdict_in_memory"},
     "retries are stored again": {"dedup_off", "snapshot_forgets"},
     "offsets are committed before delivery": {"commit_before_delivery"},
     "offsets go back": {"offsets_go_back"},
