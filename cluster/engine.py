@@ -48,6 +48,13 @@ _HAND_OVER_TURN = 0.005
 # While the store is full, the engine commits it once per this many seconds.
 _COMMIT_FULL = 1.0
 
+#: A diverged broker refuses calls with this text. It omits the cure, because a broker that still runs is
+#: needed for the majority, and must not be stopped.
+_DIVERGED = (
+    "the state of {} differs from that of a majority of the voters, so it serves no clients; use another "
+    "broker, and run `holdfast doctor`"
+)
+
 
 class Engine:
     """Runs one member of a replication group.
@@ -559,7 +566,7 @@ class Engine:
             groups,
             core.access_index,
             core.journal.history,
-            core.succession.fence or core.divergence,
+            core.succession.fence or (_DIVERGED.format(core.node_id) if core.divergence else ""),
         )
 
     def _check_room(self, now: float) -> None:

@@ -60,7 +60,8 @@ def of_space(health: ClusterHealth, activity: Activity, space: Space) -> Iterato
         yield Finding("cluster_full", "bad", title, advice, ("topics",), command("cluster status"))
     for info in infos:
         node, used, quota = info.node_id, info.data_bytes, info.quota_bytes
-        is_full = info.role == "follower" and info.leader_id and not info.accepting_writes
+        serves = info.role == "follower" and info.leader_id and node not in info.diverged
+        is_full = serves and not info.accepting_writes
         risk = " It cannot store records, so it is no spare." if is_full else ""
         free = disks.get(node, quota)
         if free < quota - used and (is_full or free < _LOW_DISK_BYTES):

@@ -122,7 +122,10 @@ def of_states(health: ClusterHealth) -> Iterator[Finding]:
     status = command("cluster status")
     for node_id in diverged_brokers(health):
         title = f"The state of broker {node_id} differs from that of the majority"
-        advice = f"It serves no clients. Start every other broker that is down, and then refill it. {_REFILL}"
+        advice = (
+            f"It serves no clients. Start every other broker that is down, and then refill {node_id}. "
+            + _REFILL
+        )
         yield Finding("diverged", "bad", title, advice, command=status)
     for broker in health.brokers:
         if broker.info and (text := broker.info.state_difference) and broker.role != "diverged":

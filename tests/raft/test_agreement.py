@@ -97,7 +97,7 @@ def test_a_contradicted_broker_exits_and_its_refill_agrees(leads):
     assert sim.leader().engine.status().diverged == (node.node_id,)
 
     restart(sim, node)
-    assert MOVE_ASIDE in node.progress.fence, "the broker must refuse calls before its first turn"
+    assert "serves no clients" in node.progress.fence, "the broker must refuse calls before its first turn"
     sim.run_for(2.0)
     assert MOVE_ASIDE in str(node.failure)
 

@@ -10,6 +10,7 @@ from holdfast.cli.output.printing import attributes
 from holdfast.cli.output.results import Table, Text
 from holdfast.errors import FailedPreconditionError, NoLeaderError
 from holdfast.operations.findings import of_copies
+from holdfast.operations.replicas import of_states
 from holdfast.operations.sites import leader_view, of_sites, site_lines
 from holdfast.text.plain_text import readable
 from holdfast.text.sizes import human_bytes
@@ -38,7 +39,7 @@ def describe_status(view: ClusterHealth) -> Iterator[Text]:
     if view.leader_id is not None:
         yield level_line(view.info)
     yield from site_lines(view)
-    for finding in (*of_sites(view), *of_copies(view)):
+    for finding in (*of_sites(view), *of_copies(view), *of_states(view)):
         yield f"{finding.title}. {finding.advice}"
     yield vacuum_line(view) or None
 
@@ -121,8 +122,7 @@ def _row(node: BrokerHealth) -> list[object]:
     answer = node.info
     if answer is None:
         return [node.node_id, node.address, f"unreachable: {node.problem}", *[""] * (len(_COLUMNS) - 3)]
-    # A broker refuses writes either because it has no leader, or because it is full.
-    refused = "no: full" if answer.leader_id else "no: no leader"
+    refused = "no" if node.role == "diverged" else "no: full" if answer.leader_id else "no: no leader"
     return [
         node.node_id,
         node.address,

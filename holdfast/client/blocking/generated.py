@@ -1930,7 +1930,7 @@ class BlockingCalls:
 
         Raises:
             UnknownBrokerError: the broker is not in the cluster.
-            FailedPreconditionError: the broker does not vote yet.
+            FailedPreconditionError: the broker does not vote yet, or has diverged.
         """
         return self._inner.run(self._client.transfer_leadership(node_id, timeout=timeout))
 

@@ -155,7 +155,7 @@ class ClusterCalls(Calls):
 
         Raises:
             UnknownBrokerError: the broker is not in the cluster.
-            FailedPreconditionError: the broker does not vote yet.
+            FailedPreconditionError: the broker does not vote yet, or has diverged.
         """
         request = cluster_pb2.TransferLeadershipRequest(node_id=node_id)
         if not node_id:

@@ -103,7 +103,7 @@ class NearBroker:
             status = await endpoint.unary(Cluster.GetStatus, GetStatusRequest(), _ANSWER_SECONDS)
         except (grpc.aio.AioRpcError, grpc.aio.UsageError):
             return
-        # A broker that knows no leader, or that still catches up, may lack recent records.
-        is_current = bool(status.leader_id) and not status.joining
+        # A broker that knows no leader, still catches up or has diverged may lack recent records.
+        is_current = bool(status.leader_id) and not status.joining and status.node_id not in status.diverged
         if self._accept(endpoint, status) and is_current and status.zone.casefold() == self._zone:
             self._found = self._found or endpoint

@@ -171,7 +171,7 @@ class MembershipService(Service):
 
         Raises:
             UnknownBrokerError: it is no member.
-            FailedPreconditionError: it does not vote, or the leader has aborted the transfer.
+            FailedPreconditionError: it does not vote or has diverged, or the leader has aborted the transfer.
             DeadlineExceededError: it has not taken over in time.
             NoLeaderError: another broker has won. Clients repeat the call at that broker.
         """
@@ -186,6 +186,8 @@ class MembershipService(Service):
             )
         if wanted and wanted not in present.voters:
             raise FailedPreconditionError(f"{wanted} does not vote yet, so it cannot lead")
+        if wanted in self._engine.status().diverged:
+            raise FailedPreconditionError(f"{wanted} has diverged, so it cannot lead; run `holdfast doctor`")
         has_changed = wanted == own if wanted else request.former_leader_id not in ("", own)
         if has_changed or present.voters == {own}:
             return
