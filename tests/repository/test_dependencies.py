@@ -12,6 +12,10 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 
+from holdfast import connect_sync
+from holdfast.chaos.processes import LocalCluster
+from tests.support.divergence import PATIENT, stop_and_compare, store_maps, wait_for_hashes
+
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -83,6 +87,35 @@ def test_holdfast_works_on_the_lowest_sqlalchemy(tmp_path):
 @pytest.mark.parametrize("version", ["0.13.2", "0.15.1"])
 def test_the_lowest_tomlkit_and_one_with_newer_escapes_write_what_python_reads(version, tmp_path):
     run_with(f"tomlkit=={version}", ["tests/apply/test_toml_text.py", "tests/apply/test_export.py"], tmp_path)
+
+
+@pytest.mark.true_starts
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="the lowest versions have no wheels for this Python")
+def test_brokers_on_the_lowest_and_the_newest_dependencies_compute_the_same_hash(tmp_path):
+    ranges = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    lowest = [each.replace(">=", "==") for each in ranges]
+    for name, requirements in {"lowest": lowest, "newest": ranges}.items():
+        options = ["--prefer-binary", "--no-compile", "--target", tmp_path / name]
+        subprocess.run([*INSTALL, *options, *requirements], check=True)
+
+    cluster = LocalCluster(tmp_path / "cluster", settings=PATIENT)
+    old, new, pure = brokers = list(cluster.brokers.values())
+    old.env["PYTHONPATH"] = str(tmp_path / "lowest")
+    new.env["PYTHONPATH"] = pure.env["PYTHONPATH"] = str(tmp_path / "newest")
+    # Protobuf falls back to this implementation where it has no wheel. It orders maps in its own way.
+    pure.env["PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION"] = "python"
+    show = [sys.executable, "-c", "import google.protobuf as it; print(it.__version__)"]
+    assert f"protobuf=={subprocess.check_output(show, env=old.env, text=True).strip()}" in str(lowest)
+    try:
+        cluster.start(timeout=120)
+        for leader in brokers:
+            with connect_sync(cluster.endpoints, timeout=60) as bus:
+                wait_for_hashes(bus)
+                bus.transfer_leadership(leader.node_id)
+            store_maps(brokers, leader.node_id)
+        stop_and_compare(brokers)
+    finally:
+        cluster.kill_all()
 
 
 def run_with(requirement, tests, folder):
