@@ -12,7 +12,7 @@ from holdfast.cluster.state.digest import read_digests
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.machine import Applied, StateMachine
 from holdfast.records import encode_batch
-from holdfast.storage import configuration, journal
+from holdfast.storage import configuration, journal, state_hash
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Store, Table, Writer
 from holdfast.v1 import bus_pb2, log_pb2, topics_pb2
@@ -78,21 +78,22 @@ class Replica:
 
     def refused(self, op: bytes) -> tuple[str, dict[str, str]]:
         """Apply one operation that is refused: reason and metadata. Nothing may change."""
-        before = self.dump()
+        before = self.dump(), state_hash.read(self.w)
         applied = self.run(op)
         (result,) = applied.results
         assert result.HasField("error"), result
         assert not applied.touched
-        assert self.dump() == before
+        assert (self.dump(), state_hash.read(self.w)) == before
         return result.error.reason, dict(result.error.metadata)
 
     def topic(self, name: str = "t", partitions: int = 1, **limits: int) -> int:
         return self.do(create(name, partitions, if_not_exists=False, **limits)).topic.id
 
     def dump(self) -> dict[Table, list[tuple[bytes, bytes]]]:
-        """The whole state; not the journal and its indexes."""
-        tables = set(Table) - {Table.JOURNAL, Table.META}
-        return {table: list(self.w.scan(table)) for table in tables}
+        """The whole state; not the journal and its indexes, nor the hash, which depends on the way there."""
+        found = {table: list(self.w.scan(table)) for table in set(Table) - {Table.JOURNAL, Table.META}}
+        found[Table.CLUSTER] = [row for row in found[Table.CLUSTER] if row[0] != b"hash"]
+        return found
 
     def digests(self) -> list[tuple[str, int, int, int, bytes]]:
         return [
