@@ -8,6 +8,7 @@ from itertools import islice
 from holdfast.cluster.names import check_pattern
 from holdfast.cluster.state.context import EntryContext
 from holdfast.common import tokens
+from holdfast.common.feature_levels import VIEW_GRANTS
 from holdfast.common.identities import ANONYMOUS, check_identity
 from holdfast.errors import (
     FailedPreconditionError,
@@ -22,8 +23,9 @@ from holdfast.v1 import access_pb2, log_pb2
 
 #: A manage grant on this pattern makes its holder an administrator of the cluster.
 EVERYTHING = "*"
+#: Every release that has grants knows these actions.
+FIRST_ACTIONS = frozenset((access_pb2.ACTION_PUBLISH, access_pb2.ACTION_CONSUME, access_pb2.ACTION_MANAGE))
 
-_ACTIONS = frozenset((access_pb2.ACTION_PUBLISH, access_pb2.ACTION_CONSUME, access_pb2.ACTION_MANAGE))
 _HASH_BYTES = 32
 _MAX_NOTE = 1_000
 #: The maximum number of expired tokens that are deleted when a token is added.
@@ -75,7 +77,7 @@ def _check_grants(context: EntryContext, op: log_pb2.ChangeAccessOp) -> tuple[li
             f"{named} grants in one change; at most {limits.max_grants_per_change} are allowed",
             metadata={"field": "grants", "limit": str(limits.max_grants_per_change)},
         )
-    allow, disallow = grant_rows(op.allow), grant_rows(op.disallow)
+    allow, disallow = grant_rows(op.allow, context.level), grant_rows(op.disallow, context.level)
     both = next((grant for grant in allow if grant in disallow), None)
     if both is not None:
         raise InvalidArgumentError(
@@ -92,14 +94,16 @@ def _check_grants(context: EntryContext, op: log_pb2.ChangeAccessOp) -> tuple[li
     return given, taken
 
 
-def grant_rows(grants: Iterable[access_pb2.Grant]) -> dict[GrantRow, None]:
-    """Check the grants and return their rows in order, without duplicates."""
+def grant_rows(grants: Iterable[access_pb2.Grant], level: int) -> dict[GrantRow, None]:
+    """Check the grants by the rules of a feature level. Return their rows in order, without duplicates."""
+    actions, names = FIRST_ACTIONS, "publish, consume and manage"
+    if level >= VIEW_GRANTS.level:
+        actions, names = actions | {access_pb2.ACTION_VIEW}, f"view, {names}"
     rows: dict[GrantRow, None] = {}
     for grant in grants:
-        if grant.action not in _ACTIONS:
+        if grant.action not in actions:
             raise InvalidArgumentError(
-                f"unknown action {grant.action}; publish, consume and manage can be allowed",
-                metadata={"field": "action"},
+                f"unknown action {grant.action}; {names} can be allowed", metadata={"field": "action"}
             )
         check_identity(grant.identity)
         rows[GrantRow(grant.identity, grant.action, check_pattern(grant.pattern))] = None

@@ -17,7 +17,10 @@ _NAMES: dict[int, str] = {
     access_pb2.ACTION_PUBLISH: "publish",
     access_pb2.ACTION_CONSUME: "consume",
     access_pb2.ACTION_MANAGE: "manage",
+    access_pb2.ACTION_VIEW: "view",
 }
+#: Maps an action on a kind of name to the other actions that include it.
+_INCLUDED_IN = {("view", "topic"): ("consume",), ("view", "group"): ("consume", "manage")}
 #: The maximum number of cached answers. A full cache is emptied.
 _MAX_ANSWERS = 10_000
 
@@ -27,7 +30,7 @@ class Grant:
     """Describes what an identity may do.
 
     Attributes:
-        action: publish, consume or manage.
+        action: view, publish, consume or manage.
         pattern: a name of topics and groups, in which ``*`` stands for any characters. The prefix
             ``topic:`` or ``group:`` restricts the pattern to that kind.
     """
@@ -99,10 +102,11 @@ class Rules:
 
     def _find(self, identity: str, action: str, kind: Kind, name: str) -> Grant | None:
         if kind != "cluster":
-            patterns = self._grants.get((identity, action))
-            found = None if patterns is None else patterns.find(kind, name)
-            if found is not None:
-                return found
+            for granted in (action, *_INCLUDED_IN.get((action, kind), ())):
+                patterns = self._grants.get((identity, granted))
+                found = None if patterns is None else patterns.find(kind, name)
+                if found is not None:
+                    return found
         manages = self._grants.get((identity, "manage"))
         return None if manages is None else manages.everything
 

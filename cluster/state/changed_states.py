@@ -11,7 +11,7 @@ from typing import Any
 
 from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.names import check_group_name, check_name
-from holdfast.cluster.state.access import grant_rows
+from holdfast.cluster.state.access import FIRST_ACTIONS, grant_rows
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.group_positions import indexed_start, position_in, topics_of
 from holdfast.cluster.state.group_view import definition_of, stored
@@ -182,10 +182,11 @@ def _quota(context: EntryContext, op: log_pb2.ChangeQuotaOp) -> ChangedState | N
 
 
 def _grants(context: EntryContext, op: log_pb2.ChangeAccessOp) -> ChangedState | None:
-    named, state = grant_rows([*op.allow, *op.disallow]), ChangedState()
+    named, state = grant_rows([*op.allow, *op.disallow], context.level), ChangedState()
     for row in named:
         if access.has_grant(context.w, row):
-            state.grants.add(identity=row.identity, action=row.action, pattern=row.pattern)
+            listed = state.grants if row.action in FIRST_ACTIONS else state.later_grants
+            listed.add(identity=row.identity, action=row.action, pattern=row.pattern)
     return state if named else None
 
 

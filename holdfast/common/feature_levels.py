@@ -144,5 +144,6 @@ LATE_CALLERS = Feature(10, "waiting for the late acks of a caller needs")
 TIMED_KEYS = Feature(11, "storing keys in the order of their time needs")
 #: Each entry adds its rows to a hash of the state, which the brokers compare.
 STATE_HASHES = Feature(11, "comparing the brokers' states needs")
+VIEW_GRANTS = Feature(11, "the action view needs", "action")
 #: A group that starts at "latest" starts where it was created, and not where its first member joins.
 FIXED_STARTS = Feature(11, "starting a group at its creation needs")

@@ -7,7 +7,7 @@ from typing import Literal
 
 from holdfast.errors import InvalidArgumentError
 
-Action = Literal["publish", "consume", "manage"]
+Action = Literal["publish", "consume", "manage", "view"]
 #: The identity of a caller without certificate and token.
 ANONYMOUS = "anonymous"
 MAX_LENGTH = 249

@@ -22,7 +22,8 @@ from holdfast import (
     Summary,
     TokenInfo,
 )
-from holdfast.common.feature_levels import ARCHIVE, REPLAYS
+from holdfast.common.feature_levels import ARCHIVE, REPLAYS, VIEW_GRANTS
+from holdfast.common.identities import Action
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
 from holdfast.operations import findings
 from holdfast.operations.archive import of_archive
@@ -123,7 +124,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
             checks.listed(checks.tokens()),
             checks.listed(checks.archive(health.info.level)),
         )
-        unseen = await checks.listed(checks.unseen()) if whole else []
+        unseen = await checks.listed(checks.unseen(health.info.level)) if whole else []
     has_leader = health.leader_id is not None and not is_silent
     groups = await checks.listed(bus.groups(timeout=timeout)) if has_leader else []
     pauses = pauses_of(groups or (behind.groups if isinstance(behind, Summary) else ()))
@@ -290,17 +291,18 @@ class _Checks:
         except HoldfastError as error:
             return [], error.message
 
-    async def unseen(self) -> list[Finding]:
+    async def unseen(self, level: int) -> list[Finding]:
         """Return a finding if the brokers may be hiding topics or groups from the caller."""
+        action: Action = "view" if level >= VIEW_GRANTS.level else "consume"
         for resource in ("topic:*", "group:*"):
-            access = await self._bus.check_access(action="consume", resource=resource, timeout=self._timeout)
+            access = await self._bus.check_access(action=action, resource=resource, timeout=self._timeout)
             if not access.allowed:
                 break
         else:
             return []
         title = f"Only the topics and groups that {access.identity} may see were checked"
-        advice = "Check as an administrator, or let this identity read everything."
-        allow = command("auth allow", access.identity, "consume", "*")
+        advice = f"Check as an administrator, or let this identity {action} everything."
+        allow = command("auth allow", access.identity, action, "*")
         return [Finding("unseen", "warn", title, advice, ("cluster", "access"), allow)]
 
 

@@ -12,10 +12,12 @@ class Action(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ACTION_PUBLISH: _ClassVar[Action]
     ACTION_CONSUME: _ClassVar[Action]
     ACTION_MANAGE: _ClassVar[Action]
+    ACTION_VIEW: _ClassVar[Action]
 ACTION_UNSPECIFIED: Action
 ACTION_PUBLISH: Action
 ACTION_CONSUME: Action
 ACTION_MANAGE: Action
+ACTION_VIEW: Action
 
 class Grant(_message.Message):
     __slots__ = ("identity", "action", "pattern")

@@ -15,6 +15,7 @@ from holdfast.cluster.delivery.dead_letters.redrive import is_copy_of_origin
 from holdfast.cluster.names import check_name, is_hidden
 from holdfast.cluster.redriving import Planned
 from holdfast.cluster.state.group_view import stored
+from holdfast.common.identities import Action
 from holdfast.errors import HoldfastError, InvalidArgumentError, PermissionDeniedError, UnauthenticatedError
 from holdfast.rpc.access.policy import WRITE_TRAIL, Need, Policy, refusal
 from holdfast.rpc.node.caller import CALLER
@@ -38,6 +39,8 @@ class LetterAccess:
     async def demand(self, action: Literal["consume", "manage"], group: str) -> None:
         """Require the action on the topic, or else on the named group, or on all groups that write there.
 
+        To list a group's dead letters, ``view`` on the group is enough; ``demand_reading`` guards the rest.
+
         Raises:
             PermissionDeniedError: the caller lacks a grant.
         """
@@ -46,8 +49,9 @@ class LetterAccess:
         found: set[str] = set()
         if not self._policy.may(whole):
             found = {group} if group else await _writers(self._store, self._topic)
+        on_groups: Action = "view" if action == "consume" else action
         try:
-            await self._policy.demand([Need(action, "group", name) for name in sorted(found)] or [whole])
+            await self._policy.demand([Need(on_groups, "group", name) for name in sorted(found)] or [whole])
         except (PermissionDeniedError, UnauthenticatedError):
             if group or all(self._policy.may(Need(None, "group", name)) for name in found):
                 raise

@@ -8,7 +8,8 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
-from holdfast.rpc.access.policy import ADMINISTER, SOME_GRANT, Action, Need
+from holdfast.common.identities import Action
+from holdfast.rpc.access.policy import ADMINISTER, SOME_GRANT, Need
 
 
 class Free(Enum):

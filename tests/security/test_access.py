@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from holdfast.cluster.commands import encode_op
+from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import LevelStatus, Progress, Role
 from holdfast.common import tokens
@@ -30,10 +31,12 @@ from holdfast.rpc.node.caller import CALLER, NOBODY, Caller, Port, at_callers_po
 from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.services.admin.access import AccessService
 from holdfast.rpc.settings import Auth, Tls
+from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.v1 import access_pb2, log_pb2
 from tests.support import rpc_fakes
+from tests.support.access_kit import grants
 from tests.support.clocks import in_virtual_time
-from tests.support.rpc_fakes import FakeEngine, raise_level
+from tests.support.rpc_fakes import FakeEngine, make_node, raise_level
 
 from .kit import AUTHORITY, Clock, called, change, make_engine
 
@@ -150,6 +153,20 @@ async def test_grants_count_as_soon_as_they_are_in_the_log() -> None:
     await policy.catch_up()
     assert not policy.may_publish("orders.eu")
     assert policy.allows("root", ADMINISTER)
+
+
+async def test_below_level_11_view_is_neither_granted_nor_advised() -> None:
+    engine = make_engine()
+    content = Configuration((Member("n1"),), 10, "1.1.0").encode()
+    write_applied(engine.store.writer(), StoredConfiguration(2, content))
+    engine.store.commit()
+    node = make_node(engine, auth=Auth(required=True, admins="root"))
+    CALLER.set(Caller("ada", "certificate"))
+    with pytest.raises(PermissionDeniedError, match="holdfast auth allow ada consume g"):
+        await node.policy.demand((Need("view", "group", "g"),))
+    request = access_pb2.AllowRequest(grants=grants("ada view *"))
+    with pytest.raises(FailedPreconditionError, match=r"view needs feature level 11.*cluster upgrade"):
+        await AccessService(node).allow(request, 5)
 
 
 async def test_a_cluster_without_an_administrator_says_how_to_name_one() -> None:

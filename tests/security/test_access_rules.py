@@ -20,6 +20,7 @@ RULES = Rules(
         "billing consume group:billing*",
         "billing manage billing-*-tmp",
         "root manage *",
+        "ada view *",
         "half manage topic:*",
         "half manage group:*",
         "anonymous consume *",
@@ -49,6 +50,14 @@ RULES = Rules(
         ("anonymous consume topic anything", "*"),
         ("anonymous consume cluster *", None),
         ("stranger consume topic anything", None),
+        ("ada view group anything", "*"),
+        ("ada consume group anything", None),
+        ("ada view cluster *", None),
+        ("billing view topic orders.eu", "topic:orders.eu"),
+        ("billing view topic orders.us", None),
+        ("billing view group billing2", "group:billing*"),
+        ("half view group anything", "group:*"),
+        ("half view topic anything", None),
     ],
 )
 def test_allows_returns_the_matching_grant(asked: str, by: str | None) -> None:

@@ -98,7 +98,7 @@ def test_a_pattern_that_the_shell_has_replaced_by_files_is_refused(bus: Bus) -> 
 
 def test_an_unknown_action(bus: Bus, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["auth", "allow", "billing", "read", "orders"]) == USAGE
-    assert "an action is publish, consume, manage, not 'read'" in capsys.readouterr().err
+    assert "an action is publish, consume, manage, view, not 'read'" in capsys.readouterr().err
 
 
 def test_a_check_fails_when_it_is_not_allowed(bus: Bus, capsys: pytest.CaptureFixture[str]) -> None:

@@ -40,6 +40,14 @@ def test_grants_are_added_and_removed() -> None:
     assert shown(replica) == ["a publish b", "billing consume topic:orders.eu", "zoe manage *"]
 
 
+def test_view_is_an_unknown_action_below_level_11() -> None:
+    replica = Replica(level=10)
+    assert replica.refused(allow("ada view *")) == ("INVALID_ARGUMENT", {"field": "action"})
+    replica.follow(11)
+    replica.do(allow("ada view *"))
+    assert shown(replica) == ["ada view *"]
+
+
 def test_a_repeated_change_has_no_effect() -> None:
     replica = Replica()
     assert replica.run(allow("a publish b"), token("a")).access_changed

@@ -9,6 +9,7 @@ ACTIONS = {
     "publish": access_pb2.ACTION_PUBLISH,
     "consume": access_pb2.ACTION_CONSUME,
     "manage": access_pb2.ACTION_MANAGE,
+    "view": access_pb2.ACTION_VIEW,
 }
 
 

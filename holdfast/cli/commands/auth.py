@@ -32,7 +32,9 @@ Identity = Annotated[
     str, typer.Argument(metavar="IDENTITY", help="The name in a certificate or token, or 'anonymous'.")
 ]
 OneIdentity = Annotated[str, typer.Argument(metavar="[IDENTITY]", help="Show only this identity.")]
-Action = Annotated[str, typer.Argument(metavar="ACTION", help="The action: publish, consume or manage.")]
+Action = Annotated[
+    str, typer.Argument(metavar="ACTION", help="The action: view, publish, consume or manage.")
+]
 Pattern = Annotated[
     str,
     typer.Argument(
@@ -45,7 +47,7 @@ Pattern = Annotated[
 
 @command(app, "allow")
 def allow(session: Session, identity: Identity, action: Action, pattern: Pattern) -> Result:
-    """Allow an identity to publish, consume or manage.
+    """Allow an identity to view, publish, consume or manage.
 
     Example: holdfast auth allow billing publish 'orders.*'
     """

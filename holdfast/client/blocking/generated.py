@@ -118,15 +118,15 @@ class BlockingCalls:
 
         Args:
             identity: the name in a certificate or token, or ``anonymous`` for callers without either.
-            action: ``publish``, ``consume`` (replay topics and join groups) or ``manage`` (create, change and
-                delete topics and groups).
+            action: ``view`` (see the state of topics and groups, but no records), ``publish``, ``consume``
+                (replay topics and join groups) or ``manage`` (create, change and delete topics and groups).
             pattern: a topic or group name, in which ``*`` matches any characters. The prefix ``topic:`` or
                 ``group:`` restricts it to one kind. ``manage`` on ``*`` makes the identity an administrator.
 
         Raises:
             InvalidArgumentError: an argument is invalid.
             PermissionDeniedError: the caller is not an administrator.
-            FailedPreconditionError: the cluster's feature level is too low for grants.
+            FailedPreconditionError: the cluster's feature level is too low for grants, or for ``view``.
         """
         self._inner.run(self._client.allow(identity, action, pattern, timeout=timeout))
 

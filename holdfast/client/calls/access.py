@@ -15,7 +15,9 @@ from holdfast.client.model.access import (
     to_token_info,
 )
 from holdfast.client.model.times import Duration, from_us, moment_us, to_us
+from holdfast.client.transport.feature_level import check_level
 from holdfast.common import tokens
+from holdfast.common.feature_levels import VIEW_GRANTS
 from holdfast.common.identities import ANONYMOUS, Action, check_identity
 from holdfast.errors import InvalidArgumentError
 from holdfast.v1 import access_pb2
@@ -34,18 +36,23 @@ class AccessCalls(Calls):
 
         Args:
             identity: the name in a certificate or token, or ``anonymous`` for callers without either.
-            action: ``publish``, ``consume`` (replay topics and join groups) or ``manage`` (create, change and
-                delete topics and groups).
+            action: ``view`` (see the state of topics and groups, but no records), ``publish``, ``consume``
+                (replay topics and join groups) or ``manage`` (create, change and delete topics and groups).
             pattern: a topic or group name, in which ``*`` matches any characters. The prefix ``topic:`` or
                 ``group:`` restricts it to one kind. ``manage`` on ``*`` makes the identity an administrator.
 
         Raises:
             InvalidArgumentError: an argument is invalid.
             PermissionDeniedError: the caller is not an administrator.
-            FailedPreconditionError: the cluster's feature level is too low for grants.
+            FailedPreconditionError: the cluster's feature level is too low for grants, or for ``view``.
         """
         grant = _make_grant(identity, action, pattern)
-        await self._connected.call(Access.Allow, access_pb2.AllowRequest(grants=[grant]), timeout)
+        try:
+            await self._connected.call(Access.Allow, access_pb2.AllowRequest(grants=[grant]), timeout)
+        except InvalidArgumentError:
+            if action == "view":  # Brokers of 1.1 only call the action unknown, and name no cure.
+                await check_level(self._connected, [VIEW_GRANTS], timeout)
+            raise
 
     async def disallow(
         self, identity: str, action: Action, pattern: str, *, timeout: Duration | None = None

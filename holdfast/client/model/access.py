@@ -13,6 +13,7 @@ _ACTIONS: dict[str, access_pb2.Action] = {
     "publish": access_pb2.ACTION_PUBLISH,
     "consume": access_pb2.ACTION_CONSUME,
     "manage": access_pb2.ACTION_MANAGE,
+    "view": access_pb2.ACTION_VIEW,
 }
 _NAMES = {number: name for name, number in _ACTIONS.items()}
 

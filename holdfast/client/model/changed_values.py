@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from holdfast.client.model.access import to_grant
 from holdfast.client.model.groups import from_definition
 from holdfast.client.model.timers import MISSED
 from holdfast.client.model.topics import to_topic_info
@@ -12,7 +13,6 @@ from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import TOPIC_SETTINGS
 from holdfast.text.durations import human_duration
-from holdfast.v1 import access_pb2
 from holdfast.v1.changes_pb2 import Change, ChangedState
 
 _NOT_KEPT, _TOO_LARGE = "(not kept)", "(too large to keep)"
@@ -48,8 +48,7 @@ def values_of(change: Change, kind: str, action: str) -> tuple[dict[str, Any], d
 def grants_of(state: ChangedState) -> list[tuple[str, str, str]]:
     """Return the identity, the action and the pattern of each grant of a state."""
     return [
-        (each.identity, access_pb2.Action.Name(each.action).removeprefix("ACTION_").lower(), each.pattern)
-        for each in state.grants
+        (it.identity, it.action, it.pattern) for it in map(to_grant, (*state.grants, *state.later_grants))
     ]
 
 

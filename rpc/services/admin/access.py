@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from holdfast.cluster.names import check_pattern
 from holdfast.cluster.state.access_view import Grant, read_grants, read_token, read_tokens
 from holdfast.common import tokens
-from holdfast.common.identities import check_identity
+from holdfast.common.feature_levels import VIEW_GRANTS
+from holdfast.common.identities import Action, check_identity
 from holdfast.rpc.access.audit import AuditEvent
-from holdfast.rpc.access.policy import ADMINISTER, CLUSTER, WRITE_TRAIL, Action, Need, refusal
+from holdfast.rpc.access.policy import ADMINISTER, CLUSTER, WRITE_TRAIL, Need, refusal
 from holdfast.rpc.access.rules import Free, administer
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid
@@ -21,6 +22,7 @@ _ACTIONS: dict[access_pb2.Action, Action] = {
     access_pb2.ACTION_PUBLISH: "publish",
     access_pb2.ACTION_CONSUME: "consume",
     access_pb2.ACTION_MANAGE: "manage",
+    access_pb2.ACTION_VIEW: "view",
 }
 _NUMBERS = {word: number for number, word in _ACTIONS.items()}
 
@@ -38,10 +40,10 @@ class AccessService(Service):
 
         Raises:
             InvalidArgumentError: one makes no sense.
-            FailedPreconditionError: the cluster follows the rules of a release without grants.
+            FailedPreconditionError: the cluster's feature level is too low for grants, or for an action.
             LimitExceededError: as many as there may be.
         """
-        _check_some(request.grants)
+        await self._check_grants(request.grants)
         await self._submit(event, log_pb2.ChangeAccessOp(allow=request.grants), timeout)
         return access_pb2.AllowResponse()
 
@@ -54,7 +56,7 @@ class AccessService(Service):
         Raises:
             FailedPreconditionError: nobody could manage the cluster any more.
         """
-        _check_some(request.grants)
+        await self._check_grants(request.grants)
         others = bool(self._policy.administrators)
         op = log_pb2.ChangeAccessOp(disallow=request.grants, has_other_admins=others)
         await self._submit(event, op, timeout)
@@ -154,6 +156,15 @@ class AccessService(Service):
 
     # -- parts --------------------------------------------------------------------
 
+    async def _check_grants(self, grants: Sequence[access_pb2.Grant]) -> None:
+        """Check that a call names some grant, and that the feature level knows the actions."""
+        if not grants:
+            raise invalid("grants", "name at least one grant")
+        if any(grant.action == access_pb2.ACTION_VIEW for grant in grants):
+            await self._node.level.wait(VIEW_GRANTS.level)
+            if (level := self._node.level.present) < VIEW_GRANTS.level:
+                raise VIEW_GRANTS.refusal(level)
+
     async def _submit(self, event: AuditEvent, op: log_pb2.ChangeAccessOp, timeout: float) -> None:
         with self._store.read() as reader:
             # The change is refused if an opposite change was applied after this log index. Otherwise a
@@ -173,7 +184,7 @@ class AccessService(Service):
         """
         action = _ACTIONS.get(request.action)
         if action is None:
-            raise invalid("action", "the action must be publish, consume or manage")
+            raise invalid("action", "the action must be view, publish, consume or manage")
         if request.resource == CLUSTER and action == "manage":
             return ADMINISTER
         check_pattern(request.resource, field="resource")
@@ -200,11 +211,6 @@ class AccessService(Service):
             return answer
         # Also say what auth.required would decide, so that an operator can test grants before turning it on.
         return f"everybody may do everything, as auth.required is not set; once it is: {answer}"
-
-
-def _check_some(grants: Iterable[access_pb2.Grant]) -> None:
-    if not list(grants):
-        raise invalid("grants", "name at least one grant")
 
 
 def _event(action: str, grants: Sequence[access_pb2.Grant]) -> AuditEvent:

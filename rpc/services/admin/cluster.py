@@ -34,6 +34,7 @@ class ClusterService(Service):
         status = status_of(self._node)
         return status if self._policy.knows_caller else _for_strangers(status)
 
+    # The action `view` is not enough. A digest lets its reader test guesses of a small partition's records.
     @call(
         "Cluster/GetDigest",
         lambda request: [Need("consume", "topic", request.topic) if request.topic else ADMINISTER],

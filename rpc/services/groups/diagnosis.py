@@ -15,7 +15,7 @@ from holdfast.v1 import groups_pb2
 class GroupDiagnosisService(Service):
     """Serves ``DiagnoseGroup`` and ``GetInFlight``. Only the leader knows which member works on what."""
 
-    @call("Groups/DiagnoseGroup", on_group("consume", "name"), leader=True)
+    @call("Groups/DiagnoseGroup", on_group("view", "name"), leader=True)
     async def diagnose(
         self, request: groups_pb2.DiagnoseGroupRequest, timeout: float
     ) -> groups_pb2.Diagnosis:

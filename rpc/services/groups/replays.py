@@ -18,11 +18,12 @@ from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.replay_ops import check_can_replay, is_repeat
 from holdfast.cluster.state.replay_view import StoredReplay, find_replay, scan_replays, unknown_replay
 from holdfast.common.group_position import GroupPosition
+from holdfast.common.identities import Action
 from holdfast.conditions import Condition
 from holdfast.errors import OffsetOutOfRangeError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.paging import visible_page
-from holdfast.rpc.access.policy import Action, Need
+from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, some_grant
 from holdfast.rpc.node.caller import CALLER
 from holdfast.rpc.node.status import invalid

@@ -49,7 +49,7 @@ def _page(
 class GroupRetriesService(Service):
     """Serves ``ListRetries`` and ``Restore`` of ``holdfast.v1.Groups``."""
 
-    @call("Groups/ListRetries", on_group("consume"))
+    @call("Groups/ListRetries", on_group("view"))
     async def list_retries(
         self, request: groups_pb2.ListRetriesRequest, timeout: float
     ) -> groups_pb2.ListRetriesResponse:

@@ -169,7 +169,7 @@ class ActivityService(Service):
 
     def _relay_readings(self) -> list[pb.Reading]:
         # A relay belongs to no single topic, so these readings need a grant for all topics.
-        relays = self.outboxes.relays() if self._policy.may(Need("consume", "topic", "*")) else []
+        relays = self.outboxes.relays() if self._policy.may(Need("view", "topic", "*")) else []
         return [
             pb.Reading(name="relay_missing", subject=table, database=database, value=seconds)
             for table, database, seconds in relays

@@ -143,7 +143,7 @@ class Readings:
             if self._node.policy.shows_identity(identity):
                 yield "token_expired", identity, age
         # These readings belong to no single topic or group, so they need a grant for all topics.
-        if self._node.policy.may(Need("consume", "topic", "*")):
+        if self._node.policy.may(Need("view", "topic", "*")):
             yield from (("backup_stopped", subject, age) for subject, _, age in self.noted("backup_stopped"))
             for route, count, _ in self.noted("route_missed"):
                 if route in (self._missed or ()):

@@ -23,7 +23,7 @@ _KEY_BYTES = 256
 class StuckRecordService(Service):
     """Serves ``ListStuckRecords``. The leader answers, because it knows which member works on what."""
 
-    @call("Monitoring/ListStuckRecords", on_group("consume"), leader=True)
+    @call("Monitoring/ListStuckRecords", on_group("view"), leader=True)
     async def list_stuck(
         self, request: pb.ListStuckRecordsRequest, timeout: float
     ) -> pb.ListStuckRecordsResponse:

@@ -101,6 +101,29 @@ async def test_only_a_reader_of_the_topic_sees_the_key_and_the_value_of_a_stuck_
                     assert "Discard" in page
 
 
+async def test_a_viewer_sees_failures_and_can_change_nothing(tmp_path):
+    async with secured(tmp_path) as cluster:
+        bus = cluster.admin
+        await cluster.topics("orders")
+        await bus.publish("orders", "secret-value", key="secret-key")
+        async with bus.join("billing", GroupDefinition(topics=["orders"])) as member:
+            await (await anext(aiter(member))).park(error="secret-error")
+        await cluster.allow("ada", "view *")
+        address, ca = cluster.broker.address_of(Port.TLS), cluster.folder / "tls" / "ca.crt"
+        async with serve(address, tls=True, ca=ca) as http:
+            await http.post("/sign-in", data={"token": await bus.create_token("ada")})
+            paths = "/ /topics /topics/orders /groups /dead-letters /routing /routing/timers /cluster"
+            for path in paths.split():
+                assert "secret-" not in (await http.get(path)).raise_for_status().text, path
+            page = (await http.get("/groups/billing")).text
+            assert ("orders[0]@0" in page, "secret-" in page) == (True, False)
+            await cluster.allow("ada", "consume topic:*")
+            page = (await http.get("/groups/billing")).text
+            assert all(f"secret-{part}" in page for part in ("key", "value", "error"))
+            assert not any(offer in page for offer in OFFERS["/groups/billing"])
+            assert (await http.post("/v1/groups/billing/receive", json={})).status_code == 403
+
+
 async def test_records_whose_errors_are_hidden_can_be_retried_together_but_not_given_up(tmp_path):
     async with secured(tmp_path) as cluster:
         bus = cluster.admin

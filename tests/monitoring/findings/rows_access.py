@@ -126,7 +126,7 @@ async def a_caller_with_few_rights(scene):
     directory = await secure(scene)
     await scene.bus.allow("monitor", "publish", "orders")
     scene.bus = await scene.connect(**files(directory.issue_client("monitor").folder))
-    yield
+    assert (yield).command == "holdfast auth allow monitor view '*'"
 
 
 @row("client_certificate", "CertificateExpires", minutes=1)

@@ -17,16 +17,12 @@ from holdfast.v1 import (
     groups_pb2,
     groups_pb2_grpc,
 )
+from tests.support.access_kit import ACTIONS
 from tests.support.brokers import error_of
 from tests.support.secure import AUTHORITY, client
 
 ADMIN = AUTHORITY.issue_client("admin")
 AUTH = {"required": True, "admins": "admin"}
-ACTIONS = {
-    "publish": access_pb2.ACTION_PUBLISH,
-    "consume": access_pb2.ACTION_CONSUME,
-    "manage": access_pb2.ACTION_MANAGE,
-}
 
 
 def grant(identity: str, action: str, pattern: str) -> access_pb2.Grant:

@@ -16,16 +16,12 @@ from holdfast.v1 import (
     access_pb2,
 )
 from tests.security.e2e.every_call import CALLS, REFUSED, Caller, methods, prepare
+from tests.support.access_kit import ACTIONS
 from tests.support.secure import AUTHORITY, BILLING, single, three
 
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
 ADMIN = AUTHORITY.issue_client("admin")
-ACTIONS = {
-    "publish": access_pb2.ACTION_PUBLISH,
-    "consume": access_pb2.ACTION_CONSUME,
-    "manage": access_pb2.ACTION_MANAGE,
-}
 
 
 def test_every_method_has_a_rule() -> None:
