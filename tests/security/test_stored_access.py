@@ -53,7 +53,8 @@ def test_a_repeated_change_has_no_effect() -> None:
     assert replica.run(allow("a publish b"), token("a")).access_changed
     before = replica.dump()
     again = replica.run(allow("a publish b"), disallow("a publish c"), revoke("b"), token("a", note="new"))
-    before[Table.CURSORS] = replica.dump()[Table.CURSORS]
+    # Each call stores its index, which also changes the hash of the state.
+    before |= {table: replica.dump()[table] for table in (Table.CURSORS, Table.CLUSTER)}
     assert not any(result.HasField("error") for result in again.results)
     assert not again.access_changed
     assert replica.dump() == before
