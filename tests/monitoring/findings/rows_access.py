@@ -124,7 +124,8 @@ async def a_publisher_without_its_grant(scene):
 @row("unseen")
 async def a_caller_with_few_rights(scene):
     directory = await secure(scene)
-    await scene.bus.allow("monitor", "publish", "orders")
+    for action in ("publish", "consume"):
+        await scene.bus.allow("monitor", action, "orders")
     scene.bus = await scene.connect(**files(directory.issue_client("monitor").folder))
     assert (yield).command == "holdfast auth allow monitor view '*'"
 
