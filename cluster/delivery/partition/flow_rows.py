@@ -66,7 +66,7 @@ class FlowRows(ABC):
         self.seen = 0
         #: If true, records far ahead are already settled, as at the start of a named replay. ``notice_gaps``
         #: then raises ``seen`` step by step. A jump past them all would put every record in between on the
-        #: slow path, and exempt it from ``max_retrying``.
+        #: slow path.
         self.has_gaps = False
         #: Records below this offset have been checked for skipping, so the cursor may advance to it.
         self.judged = 0
@@ -323,9 +323,9 @@ class FlowRows(ABC):
     def retries_full(self) -> bool:
         """Tell whether so many failed records wait that no new ones are delivered.
 
-        Records below ``seen`` are not new: an earlier leader may have handed them out.
+        The cursor of a new leader must still reach the failed records, or it could not retry them.
         """
-        return len(self.retrying) >= self.max_retrying and self.cursor >= self.seen
+        return len(self.retrying) >= self.max_retrying and self.cursor >= self.retrying.top
 
     def current_pause(self) -> Pause | None:
         """Return why delivery of new records is paused, or None if it is not."""
