@@ -33,7 +33,7 @@ from holdfast.cluster.raft.repair import RepairCounters
 from holdfast.cluster.raft.requests import Requests
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.slow_disk import SlowDisk
-from holdfast.cluster.results import EngineStatus, PeerStatus, Progress, ResultSink
+from holdfast.cluster.results import EngineStatus, GroupChange, PeerStatus, Progress, ResultSink
 from holdfast.errors import UnavailableError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Store, Usage
@@ -544,14 +544,14 @@ class Engine:
             if core.touched:
                 touched = frozenset(core.touched)
                 core.touched.clear()
-            changed: frozenset[str] = frozenset()
+            changed: frozenset[GroupChange] = frozenset()
             if core.groups_changed:
                 changed = frozenset(core.groups_changed)
                 core.groups_changed.clear()
             self._sink.deliver(ended, self._progress(touched, changed))
 
     def _progress(
-        self, touched: frozenset[tuple[int, int]] = frozenset(), groups: frozenset[str] = frozenset()
+        self, touched: frozenset[tuple[int, int]] = frozenset(), groups: frozenset[GroupChange] = frozenset()
     ) -> Progress:
         core = self.core
         return Progress(

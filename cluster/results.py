@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
 
@@ -25,6 +25,19 @@ class Role(StrEnum):
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
     LEADER = "leader"
+
+
+class NamedRecords(NamedTuple):
+    """Names the records of one partition on which an operator has acted in a group. The offsets ascend."""
+
+    group: str
+    topic_id: int
+    partition: int
+    offsets: tuple[int, ...]
+
+
+#: A group's name says that any of its rows may have changed.
+GroupChange = str | NamedRecords
 
 
 class Completed(msgspec.Struct, frozen=True):
@@ -64,7 +77,7 @@ class Progress(msgspec.Struct, frozen=True):
     touched: frozenset[tuple[int, int]] = frozenset()
     visible_index: int = 0
     topics_index: int = 0
-    groups: frozenset[str] = frozenset()
+    groups: frozenset[GroupChange] = frozenset()
     access_index: int = 0
     history: bytes = b""
     fence: str = ""

@@ -6,6 +6,7 @@ import hashlib
 from dataclasses import dataclass, field
 
 from holdfast.cluster.commands import decode_entry, encode_op
+from holdfast.cluster.results import GroupChange
 from holdfast.storage.port import Reader, Table, Writer
 from holdfast.v1 import log_pb2
 
@@ -24,7 +25,7 @@ class LedgerApplied:
     results: list[log_pb2.OpResult] = field(default_factory=list)
     touched: set[tuple[int, int]] = field(default_factory=set)
     topics_changed: bool = False
-    groups_changed: set[str] = field(default_factory=set)
+    groups_changed: set[GroupChange] = field(default_factory=set)
     access_changed: bool = False
 
 

@@ -68,6 +68,7 @@ from holdfast.cluster.raft.state import LEADER
 from holdfast.cluster.raft.trimming import Trimming
 from holdfast.cluster.raft.voter_identity import OwnDirectory
 from holdfast.cluster.raft.voting import Voting
+from holdfast.cluster.results import GroupChange
 from holdfast.errors import DataDirectoryError
 from holdfast.storage.port import Store
 
@@ -150,7 +151,7 @@ class RaftCore(Following, Leading, Voting, Applying):
         #: This is set when an event may need a tick. The engine clears it.
         self.needs_tick = True
         self.touched: set[tuple[int, int]] = set()
-        self.groups_changed: set[str] = set()
+        self.groups_changed: set[GroupChange] = set()
         #: The index of the last applied entry that may have changed a topic.
         self.topics_index = self.journal.applied_index
         #: The index of the last applied entry that may have changed grants, tokens or quotas.

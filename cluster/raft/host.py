@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from holdfast.cluster.raft.messages import PeerFrame
+from holdfast.cluster.results import GroupChange
 from holdfast.storage.port import Writer
 from holdfast.v1 import log_pb2
 
@@ -22,7 +23,7 @@ class AppliedLike(Protocol):
     def topics_changed(self) -> bool: ...
 
     @property
-    def groups_changed(self) -> set[str]: ...
+    def groups_changed(self) -> set[GroupChange]: ...
 
     @property
     def access_changed(self) -> bool: ...

@@ -25,7 +25,7 @@ from holdfast.cluster.raft.journal import StoreJournal
 from holdfast.cluster.raft.messages import COMMAND, CONFIGURATION, Command, PeerFrame
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.voter_identity import OwnDirectory
-from holdfast.cluster.results import Role
+from holdfast.cluster.results import GroupChange, Role
 from holdfast.storage import leaderships
 from holdfast.storage.port import Store
 from holdfast.v1.peer_pb2 import DAMAGE_UNSPECIFIED, Damage
@@ -83,7 +83,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     quorum_full: bool
     needs_tick: bool
     touched: set[tuple[int, int]]
-    groups_changed: set[str]
+    groups_changed: set[GroupChange]
     topics_index: int
     access_index: int
     #: These counters cover the current turn (one iteration of the engine's loop).

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from holdfast.cluster.ports import EventSink
+from holdfast.cluster.results import GroupChange
 from holdfast.cluster.state.catalog import Catalog
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.feature_levels import MEASURING
@@ -22,7 +23,7 @@ class EntryContext:
         touched: (topic id, partition) of each log whose end moved, or that was rewritten.
         topics_changed: a topic may have been created, changed or deleted, or its records erased.
         groups_changed: groups whose definition or positions were changed from outside their coordinator,
-            which must then reload their rows.
+            which must then reload their rows. An operator's action on records names only those records.
         access_changed: grants or tokens were given or taken.
         stored: batches stored and not yet counted as references to the entry.
         stored_weight: the sum of their ``IndexRow.weight``.
@@ -38,7 +39,7 @@ class EntryContext:
     events: EventSink | None
     touched: set[tuple[int, int]] = field(default_factory=set)
     topics_changed: bool = False
-    groups_changed: set[str] = field(default_factory=set)
+    groups_changed: set[GroupChange] = field(default_factory=set)
     access_changed: bool = False
     stored: int = 0
     stored_weight: int = 0

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from holdfast.cluster.commands import ENTRY_OVERHEAD, OP_OVERHEAD, DecodedOp, decode_entry
 from holdfast.cluster.configuration import applied_level
 from holdfast.cluster.ports import EventSink
+from holdfast.cluster.results import GroupChange
 from holdfast.cluster.state.catalog import Catalog
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import OperationRefused
@@ -58,7 +59,7 @@ class Applied:
     results: list[log_pb2.OpResult] = field(default_factory=list)
     touched: set[tuple[int, int]] = field(default_factory=set)
     topics_changed: bool = False
-    groups_changed: set[str] = field(default_factory=set)
+    groups_changed: set[GroupChange] = field(default_factory=set)
     access_changed: bool = False
 
 

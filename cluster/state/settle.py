@@ -13,6 +13,7 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.results import NamedRecords
 from holdfast.cluster.state.append import Checked, check_append, store_append
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_within, too_large
@@ -67,8 +68,8 @@ def settle(
     for wanted, edit in zip(op.flows, edits, strict=True):
         if edit is not None:
             edit.write()
-            for first, end in ranges_of(edit, wanted.base, wanted.runs) if op.by_operator else ():
-                note_discarded(context, edit, first, end)
+            if op.by_operator:
+                _note_action(context, edit, wanted)
             _note_lost(context, edit, wanted)
         add_state(result.settle, wanted, edit, [item.offset for item in wanted.retries])
         if edit is not None and context.level >= OPERATOR_ACTIONS.level:
@@ -77,9 +78,18 @@ def settle(
                 retry.settled = edit.is_settled(retry.offset)
     store_tallies(context, op, counts)
     store_redeliveries(context, op.group, op.redeliveries)
-    if op.by_operator:
-        context.groups_changed.add(op.group)
     return result
+
+
+def _note_action(context: EntryContext, edit: FlowEdit, wanted: log_pb2.FlowSettle) -> None:
+    """Note an operator's discards, and name all records of the action for the group's coordinator."""
+    offsets = {item.offset for item in wanted.retries}
+    for first, end in ranges_of(edit, wanted.base, wanted.runs):
+        note_discarded(context, edit, first, end)
+        offsets.update(range(first, end))
+    context.groups_changed.add(
+        NamedRecords(edit.group, edit.topic.id, edit.partition, tuple(sorted(offsets)))
+    )
 
 
 def find_group(context: EntryContext, name: str) -> GroupRow:

@@ -196,7 +196,7 @@ class LocalBroker:
         if applied.topics_changed:
             live.topics_changed(self._index)
         if applied.groups_changed:
-            live.changed(sorted(applied.groups_changed), self._index)
+            live.changed(applied.groups_changed, self._index)
         if self.on_applied is not None:
             self.on_applied(applied)
         return applied.results[0]

@@ -21,7 +21,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.ports import EventSink
-from holdfast.cluster.results import Completed, Progress
+from holdfast.cluster.results import Completed, GroupChange, Progress
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.alarm import Alarm
 from holdfast.conditions.pacer import Pacer
@@ -180,12 +180,12 @@ class GroupHost:
 
     # -- what happens in the log ----------------------------------------------------
 
-    def _changed(self, groups: frozenset[str]) -> None:
+    def _changed(self, groups: frozenset[GroupChange]) -> None:
         """Have these groups reload their rows, which an operation from elsewhere has changed."""
         if self.ended is not None:
             return
         self.look()
-        self.live.changed(sorted(groups), self._bridge.progress.applied_index)
+        self.live.changed(groups, self._bridge.progress.applied_index)
 
     def on_progress(self, progress: Progress) -> None:
         """Notify the groups if the engine reports that a topic was created, changed or deleted."""

@@ -100,7 +100,7 @@ class Follower:
             [_without_text(result) for result in applied.results],
             sorted(applied.touched),
             applied.topics_changed,
-            sorted(applied.groups_changed),
+            sorted(map(str, applied.groups_changed)),
             [(*place, rows.get(place)) for place in changed],
         )
 

@@ -137,7 +137,26 @@ class FlowRows(ABC):
                 self._forget_row(offset)
             elif offset not in stored and offset not in charged:
                 self.unfail(offset)
-        for offset, row in stored.items():
+        self._take_rows(stored.items(), charged)
+
+    def reload_records(
+        self,
+        floor: int,
+        settled: Iterable[Range],
+        rows: Iterable[tuple[int, RetryRow]],
+        charged: Collection[int],
+    ) -> None:
+        """Merge in the stored floor and the stored state of some records, by the rules of ``reload``."""
+        seen = self.seen
+        self.settled_in_log(settled)
+        self.raise_floor(floor)
+        self.seen = max(self.seen, self._settled_top)
+        self._take_rows(rows, charged)
+        if self.seen > seen:
+            self.rewritten_at = 0  # The records that ``seen`` has passed may have been removed.
+
+    def _take_rows(self, rows: Iterable[tuple[int, RetryRow]], charged: Collection[int]) -> None:
+        for offset, row in rows:
             if offset not in self.window and offset not in charged:
                 self.result(offset, row.attempts, row.state, row.due_us, row.queue_id, row.width)
 

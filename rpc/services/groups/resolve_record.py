@@ -165,7 +165,7 @@ class ResolveRecordService(Service):
             return next(group_members.scan(reader, name), None) is not None
 
     def _extend(self, plan: _Plan, request: groups_pb2.ResolveRecordRequest) -> list[_Plan]:
-        """Add further records to the operation, because the coordinator reloads the group after each one."""
+        """Add further records to the operation, so that they share one log entry."""
         more: list[_Plan] = []
         end, flow = self._clock.monotonic() + _MAX_SECONDS, plan.op.flows[0]
         for last, offset in pairwise([flow.base, *request.more_offsets[:_MAX_MORE]]):

@@ -113,7 +113,7 @@ class FlowProgress:
             flow.result(
                 offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id, retry.width
             )
-            heappush(self._dues, (retry.due_us, partition.key))
+            self.note_due(retry.due_us, partition.key)
         # The record has become a dead letter, or was settled meanwhile.
         elif charge.dead or retry.settled or offset in flow.window:
             flow.settled_in_log([(offset, offset + 1)])
@@ -138,7 +138,7 @@ class FlowProgress:
             partition.flow.uncharge(charge.offset)
             row = partition.flow.retrying.get(charge.offset)
             if row is not None:
-                heappush(self._dues, (row.due_us, partition.key))
+                self.note_due(row.due_us, partition.key)
         charge.lose(error)
         self._notifications.wake()
 
@@ -209,6 +209,10 @@ class FlowProgress:
         return notice
 
     # -- due times ----------------------------------------------------------
+
+    def note_due(self, due_us: int, key: PartitionKey) -> None:
+        """Add the time at which a record of a partition is due."""
+        heappush(self._dues, (due_us, key))
 
     def load_dues(self, dues: Iterable[tuple[int, PartitionKey]]) -> None:
         """Add the due times of stored retries, without duplicates: each reload brings them again."""

@@ -14,6 +14,7 @@ from holdfast.cluster.delivery.group.shared.progress import FlowProgress
 from holdfast.cluster.delivery.group.shared.replaying import Replaying, offer_of
 from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.delivery.group.shared.unknown_outcomes import UnknownOutcomes
+from holdfast.cluster.delivery.group.store.named_records import read_records
 from holdfast.cluster.delivery.log.group_rows import (
     GroupRows,
     StoredFlow,
@@ -25,6 +26,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.names import replay_of
+from holdfast.cluster.results import NamedRecords
 from holdfast.cluster.state import group_view
 from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.replay_view import find_replay
@@ -40,6 +42,9 @@ from holdfast.storage.bits import CHUNK_BITS
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2
+
+#: If more actions of operators than this wait for a reload, the whole group is reloaded instead.
+_MOST_NAMED = 1_000
 
 
 class Loading:
@@ -65,6 +70,8 @@ class Loading:
         since: float,
     ) -> None:
         self.wanted_at: int | None = None
+        #: The pending reload needs only these records. If there are none, it needs all rows.
+        self._named: list[NamedRecords] = []
         self.state = state
         self._settling = settling
         self._notifications = notifications
@@ -75,8 +82,12 @@ class Loading:
         self._outcomes = outcomes
         self._since = since
 
-    def want(self, index: int) -> None:
-        """Schedule a reload of the rows for when the entry at this index is visible."""
+    def want(self, index: int, records: NamedRecords | None = None) -> None:
+        """Schedule a reload of some records, or of all rows, for when the entry at this index is visible."""
+        if records is not None and (self.wanted_at is None or 0 < len(self._named) < _MOST_NAMED):
+            self._named.append(records)
+        else:
+            self._named.clear()
         self.wanted_at = max(index, self.wanted_at or 0)
 
     @property
@@ -97,6 +108,37 @@ class Loading:
                 return read_topics(reader, state.definition) != state.topics
             except (UnknownTopicError, LimitExceededError):
                 return True
+
+    def load_wanted(self, now: float) -> None:
+        """Run the pending reload, and read only the named records if that is enough."""
+        named, self._named = self._named, []
+        is_enough = bool(named) and not self._outcomes and self.state.unstored is None
+        if is_enough and all(self._load_records(each, now) for each in named):
+            self.wanted_at = None
+        else:
+            self.load(now)
+
+    def _load_records(self, named: NamedRecords, now: float) -> bool:
+        """Reload some records. Return False if the group has not loaded their partition's present fence."""
+        state, key = self.state, (named.topic_id, named.partition)
+        with state.context.read() as reader:
+            stored = read_records(reader, named)
+        partition = state.partitions.get(key)
+        if stored is None or partition is None or partition.flow.fence != stored.fence:
+            return False
+        charged = self._settling.charged().get(key, ())
+        with recalls.around_reload(state, partition):
+            partition.flow.reload_records(stored.floor, stored.settled, stored.retries, charged)
+        if stored.floor > partition.flow.durable:
+            partition.flow.durable = stored.floor
+            self._notifications.notify_committed(partition)
+        for _, row in stored.retries:
+            self._progress.note_due(row.due_us, key)
+        self._progress.end_exhausted(partition, now)
+        self._progress.lease_ended(partition)
+        self._dead_lettering.look_for_room()
+        self._notifications.wake(partition)
+        return True
 
     def load(self, now: float) -> None:
         """Reload the group from its rows, and resolve the operations of unknown outcome."""
