@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from holdfast import GroupDefinition, Retry
+from holdfast import GroupDefinition, Record, Retry
 from holdfast.storage import retries
-from tests.groups.recall_kit import play
+from tests.groups.recall_kit import OPTIONS, play
 
 AN_HOUR = Retry(initial=3600, maximum=3600)
 
@@ -79,5 +79,100 @@ def test_the_leader_follows_a_retry_and_a_discard_at_once(ordering):
         await scene.bus.discard_record("g", ("t", 0, 0))
         await asyncio.sleep(1)
         assert scene.begun == [0, 0, 1]
+
+    play(story)
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+async def start_handler(scene, handle, ordering, **options):
+    async def work():
+        async with scene.process.client(OPTIONS) as bus:
+            bus.subscriber("t", group="g", ordering=ordering, **options)(handle)
+            await bus.run(signals=False)
+
+    scene.tasks.append(asyncio.create_task(work()))
+    await asyncio.sleep(0.5)
+
+
+async def pause(bus, seconds):
+    await bus.pause_group("g")
+    await asyncio.sleep(seconds)
+    await bus.resume_group("g")
+
+
+def test_an_erase_makes_no_other_tenant_wait():
+    async def story(scene):
+        await create(scene, 30, ordering="key", fair_by="key", tenant_rate="1/h")
+        await scene.bus.publish("t", b"30", "5")
+        await start_handler(scene, scene.handle, "key", concurrency=2, prefetch=10)
+        await scene.bus.erase("t", "29")
+        await asyncio.sleep(1)
+        scene.gate.set()
+        await asyncio.sleep(5)
+        assert sorted(scene.begun) == list(range(29))
+
+    play(story)
+
+
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+def test_recalls_neither_lower_nor_raise_the_rate_of_a_batch_handler(ordering):
+    handled = []
+
+    async def handle(records: list[Record]):
+        handled.extend(records)
+
+    async def story(scene):
+        await create(scene, 100, ordering=ordering, rate_limit=2)
+        await start_handler(scene, handle, ordering, batch=10, max_wait=60)
+        until = now() + 20.5
+        while now() < until - 1:
+            await pause(scene.bus, 0)
+            await asyncio.sleep(1)
+        await asyncio.sleep(until - now())
+        assert len(handled) == 40
+
+    play(story)
+
+
+@pytest.mark.parametrize("action", ["long pause", "lower rate"])
+def test_a_refund_does_not_outlast_a_long_pause_or_a_lower_rate(action):
+    sizes = []
+
+    async def handle(records: list[Record]):
+        sizes.append(len(records))
+
+    async def story(scene):
+        await create(scene, 100, ordering="none", rate_limit=1)
+        await start_handler(scene, handle, "none", batch=10, max_wait=60)
+        await asyncio.sleep(8)
+        await (pause(scene.bus, 11) if action == "long pause" else scene.change(rate_limit="30/m"))
+        await asyncio.sleep(8)
+        assert sizes == []
+        await asyncio.sleep(13)
+        assert sizes[0] == 10
+
+    play(story)
+
+
+def test_a_record_that_is_released_from_a_running_call_pays_again():
+    async def work(scene):
+        async for record in scene.bus.join("g"):
+            await scene.handle(record)
+            record.release()
+
+    async def story(scene):
+        await create(scene, 1, ordering="none", rate_limit="1/m")
+        scene.tasks.append(asyncio.create_task(work(scene)))
+        await asyncio.sleep(1)
+        await pause(scene.bus, 0.1)
+        await asyncio.sleep(2)
+        scene.gate.set()
+        await asyncio.sleep(50)
+        assert scene.begun == [0]
+        await asyncio.sleep(10)
+        assert scene.begun == [0, 0]
 
     play(story)

@@ -7,6 +7,7 @@ records of an account. All limits follow the same rules:
 2. While live records and a named replay both wait, the replay gets every tenth record.
 3. A claimant's retries and first attempts alternate.
 4. A changed limit also holds for those who already wait.
+5. A record that a recall brings back does not count against the rate again.
 """
 
 from __future__ import annotations
@@ -155,7 +156,8 @@ class Limiter:
 
     def is_used_up(self, account: int, now: float) -> bool:
         """Tell whether the rate holds an account's records back now; safe from any thread."""
-        return account in self._waiting or self._history.time_of(account, self.rate, now) > now
+        is_early = self._history.time_of(account, self.rate, now) > now
+        return account in self._waiting or (is_early and not self._history.has_refund(account, now))
 
     def retries_first(self, account: int, claimant: Claimant) -> int:
         """Return how many of a claimant's retries may go before its first attempts now."""
@@ -179,6 +181,12 @@ class Limiter:
             self._count_share(account, claimant, firsts + retries)
         if retries or claimant in self._retried:
             self._count_retries(self._retried.setdefault(claimant, {}), account, firsts, retries)
+
+    def refund(self, account: int, records: int, now: float) -> None:
+        """Give back the rate that recalled records have used. The next ``advance`` offers it."""
+        if self.rate.interval and records > 0:
+            self._history.refund(account, self.rate, now, records)
+            self._check(account)
 
     def forgo_burst(self, account: int) -> None:
         """Let an unused account begin with one record instead of a whole burst."""
@@ -249,6 +257,8 @@ class Limiter:
         # Wait until half a burst is available. That needs few wake-ups, and a late timer still does not lower
         # the rate.
         by_rate = self._history.time_of(account, self.rate, 0.0, max(1, self.rate.burst // 2))
+        if self._history.has_refund(account, self.now):
+            by_rate = 0.0
         return max(by_rate, 0.0 if turn is None else turn.until)
 
     def _offer(self, account: int) -> None:

@@ -39,6 +39,10 @@ class TenantLeases(RecordLeases):
         self._tenants[offset] = tenant
         self.limiter.begin(tenant)
 
+    def tenant_at(self, offset: int) -> int:
+        """Return the tenant of a leased record."""
+        return self._tenants[offset]
+
     def take(self, holder: Holder, lease: int, first: int, end: int) -> list[Lease]:
         """End and return the matching leases in ``first..end``, and lower their tenants' counts."""
         return [self.count_ended(it) for it in super().take(holder, lease, first, end)]

@@ -81,6 +81,7 @@ class GroupLimits:
         # A rebuilt group has already taken the place of this one.
         if self._shared.groups[self._state.name] == self._wake_freed:
             del self._shared.groups[self._state.name]
+            self._shared.replays.pop(self._state.name, None)
         if not self._shared.groups:
             del self._state.context.shared_limits[live_group(self._state.name)]
 

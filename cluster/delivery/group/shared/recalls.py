@@ -2,7 +2,11 @@
 
 If a member may hold a record that the leader would no longer send, the leader asks for all records of that
 partition which the member has not begun. The member releases them, and the next fetch decides anew about each
-of them. A needless recall therefore costs only a second delivery, so nothing here reads a record or an index.
+of them. Nothing here reads a record or an index, so a recall may be needless.
+
+That is cheap only because others undo its effects: ``refunds.py`` gives the records' share of the rates back,
+and a handler remembers how long they have waited and how far their batch was halved. What remains is a second
+delivery, and a new wait for a record that moves to another worker.
 """
 
 from __future__ import annotations
@@ -31,7 +35,7 @@ _UNKNOWN = -1
 def recall(state: GroupState, partition: GroupPartition, holders: Iterable[Holder]) -> None:
     """Recall a partition's records from these holders. A member that is away is asked when it returns."""
     for holder in holders:
-        holder.recall(partition.key)
+        holder.recall(partition.key, state.shared_limits.now)
     for session in state.sessions_of(partition):
         if session.holder.recalls_due:
             session.notify()
@@ -53,6 +57,11 @@ def after_new_limits(state: GroupState, before: Limits) -> None:
         for partition in state.partitions:
             if holders := partition.holders():
                 recall(state, partition, holders)
+            for holder in holders:
+                if state.limits.interval > before.interval:
+                    holder.lease_at_lower_rate = holder.lease
+                if state.limits.tenant_interval > before.tenant_interval:
+                    holder.lease_at_lower_tenant_rate = holder.lease
 
 
 def before_seek(state: GroupState, partition: GroupPartition) -> None:

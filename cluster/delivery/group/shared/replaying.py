@@ -39,17 +39,18 @@ class Replaying:
         limiter: holds the replay to its own rate.
     """
 
-    def __init__(self, replay: StoredReplay, now: float) -> None:
+    def __init__(self, replay: StoredReplay, limiter: Limiter, now: float) -> None:
         self.filter = ReplayFilter(replay.row.definition)
         self.ends = {window.topic_id: list(window.ends) for window in replay.row.windows}
         self.with_gaps = {(window.topic_id, n) for window in replay.row.windows for n in window.gaps}
         self._starts = {window.topic_id: list(window.starts) for window in replay.row.windows}
         self.is_paused = False
-        self.limiter = Limiter()
+        self.limiter, is_new = limiter, not limiter.was_on
         self.follow(replay.row)
         # A replay promises never to exceed its rate, so neither its start nor a new leader brings a burst.
         self.limiter.advance(now)
-        self.limiter.forgo_burst(WHOLE)
+        if is_new:
+            self.limiter.forgo_burst(WHOLE)
         self._open = [(topic, number) for topic, ends in self.ends.items() for number in range(len(ends))]
 
     def covers(self, key: PartitionKey, offset: int) -> bool:

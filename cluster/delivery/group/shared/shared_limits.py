@@ -37,6 +37,7 @@ class SharedLimits:
 
     Attributes:
         whole, tenants: the limiters of the whole group and of its tenants.
+        replays: the limiter of each replay's own rate, kept here so that it outlives a rebuild of its group.
         groups: by the name of each such group, a function that wakes the members whose tenants may go on.
         holders: the holder of each member, by its id and whether the stream is that of the replay.
         awaits_slot: the replay's stream of each member whose slots are all taken.
@@ -44,9 +45,15 @@ class SharedLimits:
 
     def __init__(self) -> None:
         self.whole, self.tenants = Limiter(), Limiter()
+        self.replays: dict[str, Limiter] = {}
         self.groups: dict[str, Callable[[], None]] = {}
         self.holders: dict[tuple[str, bool], Holder] = {}
         self.awaits_slot: dict[str, Session] = {}
+
+    @property
+    def now(self) -> float:
+        """Return the time of the last ``advance``."""
+        return self.whole.now
 
     def advance(self, now: float) -> None:
         """Set the current time, and wake the members whose turn has come."""

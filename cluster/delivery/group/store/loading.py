@@ -23,6 +23,7 @@ from holdfast.cluster.delivery.log.group_rows import (
     read_topics,
 )
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.partition.limiter import Limiter
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.names import replay_of
@@ -198,7 +199,8 @@ class Loading:
             self._notifications.offer(offer_of(reader, rows.replay, state.offer))
             return topics
         if state.replay is None:
-            state.replay = Replaying(replay, now)
+            limiter = state.shared_limits.replays.setdefault(state.name, Limiter())
+            state.replay = Replaying(replay, limiter, now)
             state.offer = bus_pb2.ReplayOffer(name=replay.name, id=replay.row.id)
         state.replay.follow(replay.row)
         # The replay's own definition may be outdated, because only the latest replay follows its group.
