@@ -267,6 +267,7 @@ class Operator:
     async def disturb(self, publish_victim):
         """Pause the group for a moment, or publish a record and take it away a moment later."""
         if self._mix.has("keeps=pausing"):
+            self._note("short_pause")
             await self._client.pause_group(GROUP)
             await self._bus.advance(QUICK / 10)
             await self._client.resume_group(GROUP)

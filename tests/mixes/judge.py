@@ -266,6 +266,22 @@ def _may_be_suspect(history, delivery):
     return any(first <= at <= delivery.at for at in history.times_of(*_KILLS))
 
 
+def _was_recalled(history, delivery):
+    """Tell whether a recall may have brought a record back, so that one delivery need not wait for a rate."""
+
+    def is_same(it):
+        return it.item is delivery.item and it.is_replayed == delivery.is_replayed
+
+    again = next((it for it in history.deliveries if is_same(it) and it.at > delivery.at), None)
+    until = again.at if again else math.inf
+    calls = [it for it in history.handlings if is_same(it) and delivery.at <= it.began < until]
+    # A record of a failed batch waits for its half, without a charge.
+    waits = all(it.outcome != "ok" and history.mix.has("batch") for it in calls)
+    recalls = [*history.times_of("short_pause"), *(it.at for it in history.stops)]
+    is_uncharged = again is None or again.attempts == delivery.attempts
+    return waits and is_uncharged and any(delivery.at <= at <= until + _MOMENT for at in recalls)
+
+
 def _rates(history, ending):
     """Check each rate for live and replayed records together (promises 11 and 20), and that it has bound."""
     resets = history.times_of("change_leader", "delete_group")
@@ -277,7 +293,9 @@ def _rates(history, ending):
     for name in filter(history.mix.has, accounts):
         has_bound = False
         for account, deliveries in _by(accounts[name], history.deliveries).items():
-            for first, second in pairwise(deliveries if account is not None else ()):
+            first, refunds = deliveries[0], 0
+            for previous, second in pairwise(deliveries if account is not None else ()):
+                refunds += _was_recalled(history, previous)
                 since, rate = _limit_at(history, name, second.at)
                 # A suspect does not wait for its tenant's rate, and a new leader allows one more burst.
                 is_excused = name == "tenant_rate" and any(
@@ -286,8 +304,12 @@ def _rates(history, ending):
                 is_excused |= any(first.at <= at <= second.at for at in (since, *resets))
                 if rate and not is_excused:
                     early = first.at + 1 / rate - second.at
-                    history.require(early < _MOMENT, f"{name}: {second.item} came {early:.1f} s early")
                     has_bound |= early > -_MOMENT
+                    if early >= _MOMENT and refunds:
+                        refunds -= 1
+                        continue
+                    history.require(early < _MOMENT, f"{name}: {second.item} came {early:.1f} s early")
+                first = second
         if not has_bound:
             history.unused.add(name)
 

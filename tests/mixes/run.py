@@ -266,6 +266,34 @@ class _Scenes:
         for kinds in (["healthy"], ["flaky", *["healthy"] * 11]) if self._mix.has("keeps") else ():
             if not self._history.violations:
                 await self._finish_disturbed(kinds)
+        has = self._mix.has
+        can_fill = has("max_retrying") and has("ordering=key", "ordering=none") and not has("fair_by")
+        if can_fill and has("keeps=cancelling") and not self._history.violations:
+            await self._cancel_at_max_retrying()
+
+    async def _cancel_at_max_retrying(self):
+        """Cancel a queued record while its partition has too many retries. The record before it must wait."""
+        bus, history = self._bus, self._history
+
+        async def publish(kind):
+            await self._publish([item := self._item(kind, self._key([0]), topic="t.a")])
+            return item
+
+        def failed_at(item):
+            calls = (it for it in history.handlings if it.item is item and it.attempt == 1)
+            return max((it.ended for it in calls), default=math.inf)
+
+        failing = [await publish("flaky") for _ in range(self._mix.get("max_retrying"))]
+        until = bus.clock.time() + self._undisturbed_seconds(len(failing))
+        while max(map(failed_at, failing)) >= bus.clock.time() and bus.clock.time() < until:
+            await bus.advance(QUICK / 2)
+        published_at, waiting = bus.clock.time(), await publish("healthy")
+        await self._operator.disturb(lambda: publish("healthy"))
+        await self._wait_until_handled()
+        retried = [it.at for it in history.deliveries if it.item in failing and it.attempts]
+        if len(retried) >= len(failing) and max(map(failed_at, failing)) < published_at:
+            is_early = any(it.item is waiting and it.at < min(retried) for it in history.deliveries)
+            history.require(not is_early, f"max_retrying: {waiting} was sent beside {len(failing)} retries")
 
     async def _finish_disturbed(self, kinds):
         """Publish records to one partition, and recall that partition until they are done or overdue."""

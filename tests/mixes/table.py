@@ -48,7 +48,6 @@ def _retry(attempts):
 SET_LATER = ("max_lease", "ack_timeout", "max_unacked", "max_retrying")
 _UNLEASED = "semantics=at_most_once"
 _SHARED = "ordering=key ordering=none"
-_RATES = "rate_limit tenant_rate replay.rate"
 
 #: These are the options of ``subscriber`` and ``GroupDefinition``.
 OPTIONS = {
@@ -158,9 +157,8 @@ ACTIONS = {
 }
 
 #: An application repeats one of these while records wait, and the group must still finish them.
-#: No rate is drawn with them, because the leader charges a recalled record against its rates again.
 DISTURBANCES = {
-    "keeps": one_of("cancelling", "erasing", "pausing", excludes=f"{_UNLEASED} {_RATES}"),
+    "keeps": one_of("cancelling", "erasing", "pausing", excludes=_UNLEASED),
 }
 
 TABLE = OPTIONS | REPLAY_OPTIONS | KINDS | VARIANTS | ACTIONS | DISTURBANCES

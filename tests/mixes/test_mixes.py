@@ -4,6 +4,8 @@ import pytest
 
 from holdfast.chaos.sim.bugs import recall_bugs
 from holdfast.client.handlers.scheduling.recalled import RecalledJobs
+from holdfast.cluster.delivery.partition.flow_rows import FlowRows
+from holdfast.cluster.delivery.partition.limiter import Limiter
 from holdfast.cluster.delivery.partition.retry_share import RetryShare
 from holdfast.cluster.delivery.partition.suspect_turns import SuspectTurns
 from tests.support.seeds import SEED
@@ -117,6 +119,10 @@ FOUND = {
     "recall=discard deploy",
     "a new filter hides a crash": "15 ordering=key batch=30 retry=1 workers=2 kills pause_group "
     "recall=filter",
+    "a recall spends the rate again": "1 ordering=key batch=4 max_wait=2 rate_limit=15/m keeps=pausing",
+    "a recall spends a tenant's rate again": "1 ordering=key batch=4 max_wait=2 fair_by=tenant "
+    "tenant_rate=10/m keeps=pausing",
+    "a new filter resets a replay's rate": "1 replay.rate=0.125 recall=filter",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "
@@ -195,3 +201,22 @@ async def test_the_check_finds_that_recalls_stall_a_batch(monkeypatch, text, wai
     assert await violations(text) == []
     monkeypatch.setattr(RecalledJobs, "restore", lambda *_: None)
     assert f"disturbed progress: {waiting} records wait" in str(await violations(text))
+
+
+async def test_the_check_finds_that_a_cancel_lifts_max_retrying(monkeypatch):
+    text = "1 ordering=key concurrency=4 max_retrying=2 keeps=cancelling"
+    assert await violations(text) == []
+    is_full = property(lambda flow: len(flow.retrying) >= flow.max_retrying and flow.cursor >= flow.seen)
+    monkeypatch.setattr(FlowRows, "retries_full", is_full)
+    assert "max_retrying:" in str(await violations(text))
+
+
+async def test_the_check_finds_that_a_recall_spends_a_rate_again(monkeypatch):
+    monkeypatch.setattr(Limiter, "refund", lambda *_: None)
+    assert "disturbed progress:" in str(await violations(FOUND["a recall spends the rate again"]))
+
+
+async def test_the_check_finds_a_refund_that_exceeds_a_rate(monkeypatch):
+    refund = Limiter.refund
+    monkeypatch.setattr(Limiter, "refund", lambda it, account, records, now: refund(it, account, 9, now))
+    assert "rate_limit:" in str(await violations(FOUND["a recall spends the rate again"]))
