@@ -32,14 +32,21 @@ def workload_of(holders: Iterable[Holder], flows: Iterable[Flow], *, at_most_onc
         at_most_once: records are settled when they are sent, so a member that has enough of them is known by
             its credits only.
     """
-    # A member handles the records of one key one at a time, so only the first of them keeps a handler busy.
-    # Count the others for each member, to subtract them from its records in flight below.
+    # A key or an ordered partition has one call at a time, so only the records of that call keep handlers
+    # busy. Count the others for each member, to subtract them from its records in flight below.
     behind = Counter[Holder]()
     for flow in flows:
         if isinstance(flow, KeyedFlow) and (shared := flow.key_queues.shared):
             holder_of = {queue_id: holder for holder, _, queue_id in list(flow.leases.held.values())}
             for queue_id, holder in holder_of.items():
                 behind[holder.lender or holder] += shared.get(queue_id, 0)
+        elif flow.is_serial:
+            held = Counter[Holder]()
+            for lease in flow.leases.copy(flow.max_unacked):
+                held[lease.holder.lender or lease.holder] += lease.end - lease.first
+            for holder, records in held.items():
+                batch = holder.concurrency // holder.share.calls
+                behind[holder] += max(records - batch, 0)
     in_flight = handlers = busy = 0
     for holder in holders:
         # A receiver stands for a handler only while a call of Receive asks for records or holds them.
