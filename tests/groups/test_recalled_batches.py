@@ -1,6 +1,7 @@
 """Records that return after a recall go on where they were, however often they are recalled."""
 
 import asyncio
+from contextlib import suppress
 from itertools import count
 
 import pytest
@@ -163,3 +164,32 @@ def test_the_oldest_records_are_forgotten_beyond_the_limit(monkeypatch):
     for each in returned:
         memory.restore(each, max_wait=0)
     assert [each.most for each in returned] == [8, 8, 4, 4, 4]
+
+
+def test_hanging_retries_do_not_take_the_slot_of_a_batch_that_is_filling():
+    begun = []
+
+    async def handle(records: list[Record]):
+        begun.append(records[0].value)
+        if records[0].value == b"bad":
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(40)
+            await asyncio.sleep(40)
+            raise TimeoutError
+
+    async def story(scene):
+        async def work():
+            async with scene.process.client(OPTIONS) as bus:
+                bus.subscriber("t", group="g", batch=10, max_wait=2, timeout=1)(handle)
+                await bus.run(signals=False)
+
+        await scene.bus.create_topic("t", partitions=5)
+        await scene.bus.create_group("g", GroupDefinition(topics="t", retry=Retry(initial=1, maximum=1)))
+        await scene.bus.publish_many("t", [b"bad"] * 2, [key_in(0, 5), key_in(1, 5)])
+        scene.tasks.append(asyncio.create_task(work()))
+        await asyncio.sleep(10)
+        await scene.bus.publish("t", b"good", key_in(4, 5))
+        await asyncio.sleep(125)
+        assert b"good" in begun[:4]
+
+    play(story)

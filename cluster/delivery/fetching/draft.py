@@ -96,6 +96,9 @@ class Draft:
             holder.lease = fetched.lease = self.lease
             holder.load.sent(fetched.records, fetched.bytes)
             holder.share.sent += fetched.records
+            # A handler that resumes must begin its batch at once. While the batch waited for more records, a
+            # retry would take the free slot, and might hang again.
+            fetched.has_backlog |= holder.share.has_paused
             holder.share.has_paused = False
             holder.handouts.note(fetched.lease, self.now)
             if longest := self.group.definition.max_lease_ms:
