@@ -113,8 +113,8 @@ class Selection:
             # delivery.
             packed = set(draft.fetched.flows)
             others, before = [flow for flow in failing if flow not in packed], holder.in_flight
-            # A breaker's trial is a delivery's only record. One credit that is left over asks for no trial.
-            if draft.is_empty and share.has_paused and holder.credits == 1:
+            # A breaker's trial is a delivery's only record.
+            if draft.is_empty and share.asks_for_trial(holder.credits):
                 self._lease_trial(others)
             if gives_way:
                 if draft.is_empty and not self._group.has_waiting_tenants:

@@ -25,7 +25,7 @@ class RetryShare:
     #: If true, the member is a handler, which settles after each call. Other members might wait for more
     #: records before they settle any.
     is_handler: bool = False
-    #: The member has got no record since it paused. If it grants one credit, its circuit breaker is testing.
+    #: The member has got no record since it paused.
     has_paused: bool = False
     #: The last fetch left records for other members: due retries, suspects, or those of a lost member.
     has_left_some: bool = False
@@ -58,9 +58,16 @@ class RetryShare:
             self._running_seconds = (self._running_seconds + running * seconds) * fading
         self._at, self._ended, self.has_left_some = now, self.sent - in_flight, False
 
+    def asks_for_trial(self, credits: int) -> bool:
+        """Tell whether the member's circuit breaker is half-open: it has paused, and then granted one credit.
+
+        One credit that is left over from a delivery asks for no trial.
+        """
+        return self.has_paused and credits == 1
+
     def owed(self, in_flight: int, credits: int) -> int:
         """Return how many retries go before first attempts now."""
-        if self.debt or (self.has_paused and credits == 1):
+        if self.debt or self.asks_for_trial(credits):
             return 0
         most, half = min((in_flight + credits) / 2, self.calls + _MOST_QUEUED), self.calls / 2
         if self._running_seconds:
