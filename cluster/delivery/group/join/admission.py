@@ -271,7 +271,7 @@ class MemberAdmission:
         for partition, each in charged:
             partition.failed(each.offset, session)
             if cause is Cause.MAX_LEASE and not (self.state.owned or session.hello.by_calls):
-                session.overrun[partition.flow, each.offset] = now
+                session.holder.stuck.note_overrun(partition.key, each.offset, now)
             if cause is Cause.MAX_LEASE and session.holder.is_loop:
                 if not session.holder.hanging:  # A loop has no runner that watches the time of its calls.
                     place = format_place(partition.flow.topic, partition.key[1], each.offset)

@@ -247,8 +247,7 @@ class Sending:
         elif (
             self.search.aside is not None
             or holder.alone
-            or session.overrun
-            or holder.offered
+            or holder.stuck
             or holder.share.has_left_some
             or holder.linger_until is not None
             or session.hello.reads_less_than(self._state.definition)

@@ -22,6 +22,7 @@ from collections.abc import Iterable
 
 from holdfast.cluster.delivery.group.shared.notifications import Notifications
 from holdfast.cluster.delivery.group.shared.state import GroupState
+from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.leases import Holder
@@ -44,11 +45,9 @@ class Yielding:
 
     def keep(self, session: Session, flows: list[Flow]) -> list[Flow]:
         """Return the flows that a member does not leave to another."""
-        if not (session.overrun or session.holder.offered):
+        if not session.holder.stuck:
             return flows
-        session.overrun = {
-            (flow, offset): at for (flow, offset), at in session.overrun.items() if offset in flow.retrying
-        }
+        session.holder.stuck.forget_ended(self._is_retrying)
         kept = [flow for flow in flows if not self._yields(session, flow)]
         if len(kept) < len(flows):
             self._waiting[session] = None
@@ -62,13 +61,17 @@ class Yielding:
             leases = flow.leases.of(holder)
             heads = {it.queue_id: it.first for it in reversed(leases) if it.queue_id}
             keyless = (it.end - 1 for it in leases if not it.queue_id)
-            holder.offered[flow.key] = now, [*heads.values(), *keyless]
+            holder.stuck.note_delivery(flow.key, [*heads.values(), *keyless], now)
 
     def wake(self) -> None:
         """Wake the members that have left a flow to another, which may no longer take records."""
         if self._waiting:
             waiting, self._waiting = self._waiting, {}
             self._notifications.ask(waiting)
+
+    def _is_retrying(self, key: PartitionKey, offset: int) -> bool:
+        partition = self._state.partitions.get(key)
+        return partition is not None and offset in partition.flow.retrying
 
     def _yields(self, session: Session, flow: Flow) -> bool:
         at = self._stuck_at(session, flow)
@@ -85,9 +88,7 @@ class Yielding:
                 return flow.may_retry(offset, holder, stamp_us)
             return offset not in flow.window and flow.leases.at(offset) is None
 
-        times = [at for (its, offset), at in session.overrun.items() if its is flow and waits(offset)]
-        offered_at, offsets = holder.offered.get(flow.key, (_NEVER, ()))
-        return max([*times, offered_at if any(map(waits, offsets)) else _NEVER])
+        return max((at for offset, at in holder.stuck.times(flow.key) if waits(offset)), default=_NEVER)
 
     def _will_read(self, session: Session, flow: Flow) -> bool:
         """Tell whether a member takes records of a flow now, or after calls whose time is limited."""
