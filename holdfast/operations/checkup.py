@@ -311,7 +311,8 @@ def _outage(found: GroupDiagnosis) -> Finding | None:
     if found.stalled_members and not found.failing_share:
         return findings.of_stall(found)
     is_paused = found.bottleneck == "resting" and found.paused_members and found.overdue_seconds != 0
-    if not (found.failing_share or is_paused or (found.open_breakers and found.bottleneck != "none")):
+    has_breaker = found.open_breakers and found.bottleneck not in ("none", "paused")
+    if not (found.failing_share or is_paused or has_breaker):
         return findings.of_suspects(found) if found.suspects else None
     group, advice = found.group, "Check the handler and the services it calls."
     title = f"In group {group}, {found.in_words()}"

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from holdfast import GroupDefinition, Nack, ParkRecord, Retry, connect_sync
+from holdfast import Breaker, GroupDefinition, Nack, ParkRecord, Retry, connect_sync
 from holdfast.errors import UnavailableError
 from holdfast.testing import TestBus
 from tests.docs.mistakes import PAGE
@@ -269,3 +269,29 @@ def test_a_test_bus_pauses_a_handler_that_has_not_run_yet(earlier):
         test.resume_group("billing")
         test.settle()
         assert handled == list(range(earlier + 1))
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_retry_names_an_open_breaker_and_a_resume_ends_its_rest(shop, is_paused):
+    handled, is_down = [], True
+
+    @shop.test.subscriber("orders", group="billing", ordering="key", breaker=Breaker(failures=3, rest=300))
+    def bill(order: int):
+        if is_down:
+            raise ConnectionError
+        handled.append(order)
+
+    for order in range(3):
+        shop.test.publish("orders", order, str(order))
+    shop.test.advance(10)
+    is_down = False
+    if is_paused:
+        shop.run("group pause billing")
+    assert "the breaker is open in 1 worker" in shop.run("group retry billing --all").err
+    shop.test.advance(10)
+    assert handled == []
+    shop.run("group pause billing")
+    shop.run("group resume billing")
+    shop.test.advance(1)
+    assert sorted(handled) == [0, 1, 2]
+    assert "breaker" not in shop.run("group retry billing --all").err

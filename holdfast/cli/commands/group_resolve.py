@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -17,6 +18,8 @@ from holdfast.cli.framework.options import (
 )
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result
+from holdfast.errors import PermissionDeniedError
+from holdfast.text import shell
 from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
@@ -51,7 +54,7 @@ def retry(
     held_by = session.call(
         lambda bus: bus.retry_record(name, at, replay=replay, timeout=session.timeout)
     ).held_by
-    session.call(lambda bus: note_pause(bus, name, session.timeout))
+    session.call(lambda bus: _note_obstacles(bus, name, session.timeout))
     return _result(name, place, "is already delivered" if held_by else "is due now", held_by)
 
 
@@ -80,7 +83,7 @@ def discard(session: Session, name: Group, place: Record, replay: Replay = None,
 async def _retry_all(bus: Client, name: str, replay: str | None, timeout: float | None) -> Result:
     records = await bus.retries(name, replay=replay, timeout=timeout)
     done = await bus.resolve_records(name, records, "retry", replay=replay, timeout=timeout)
-    await note_pause(bus, name, timeout)
+    await _note_obstacles(bus, name, timeout)
     held = sum(each.held_by is not None for each in done)
     due = len(done) - held
     return Result(
@@ -88,6 +91,18 @@ async def _retry_all(bus: Client, name: str, replay: str | None, timeout: float 
         f"{counted(due, 'record')} {'is' if due == 1 else 'are'} due now",
         Note(f"left unchanged, because already delivered: {counted(held, 'record')}") if held else None,
     )
+
+
+async def _note_obstacles(bus: Client, name: str, timeout: float | None) -> None:
+    """Tell the user if a pause or an open breaker holds back the records that are due now."""
+    await note_pause(bus, name, timeout)
+    with suppress(PermissionDeniedError):  # Not everybody who may retry a record may see a diagnosis.
+        if workers := (await bus.diagnose_group(name, timeout=timeout)).open_breakers:
+            pausing, resuming = shell.command("group pause", name), shell.command("group resume", name)
+            note(
+                f"the breaker is open in {counted(workers, 'worker')}, where no record runs until its rest "
+                f"is over; to end the rest now, run `{pausing}` and then `{resuming}`"
+            )
 
 
 def _result(group: str, place: str, outcome: str, held_by: str | None) -> Result:

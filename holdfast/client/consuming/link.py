@@ -81,13 +81,19 @@ class Link(ABC):
         #: A flush is already scheduled, so ``flush_soon`` need not be called again.
         self.flush_planned = False
         self._arrived, self._progress = asyncio.Event(), asyncio.Event()
+        #: This is called when an operator has resumed the group.
+        self.on_resumed: Callable[[], None] = lambda: None
         self._on_signal = {
             Signal.FLUSH_NOW: self.flush_now,
             Signal.FLUSH_SOON: self.flush_soon,
             Signal.ARRIVED: self._arrived.set,
             Signal.PROGRESS: self._progress.set,
+            Signal.RESUMED: self._note_resume,
         }
         self._warnings = LogLimit(1)
+
+    def _note_resume(self) -> None:
+        self.on_resumed()
 
     @abstractmethod
     def start(self, each_second: Callable[[float], None]) -> None:

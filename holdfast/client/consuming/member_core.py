@@ -74,6 +74,8 @@ class Signal(IntEnum):
     ARRIVED = auto()
     #: Outcomes may have become durable.
     PROGRESS = auto()
+    #: An operator has ended the group's pause.
+    RESUMED = auto()
 
 
 class LogWarning(NamedTuple):
@@ -504,6 +506,8 @@ class MemberCore:
         if is_paused != self.view.is_paused and not self.hello.replay.name:
             group = self.hello.group
             logger.warning("group %s: %s", group, group_pause_news(group, is_paused=is_paused))
+        if self.view.is_paused and not is_paused:
+            self.decisions.append(Signal.RESUMED)
         self.view.is_paused = is_paused
 
     def _welcome(self, welcome: bus_pb2.Welcome) -> None:

@@ -106,6 +106,10 @@ class Circuit:
         self.state = CircuitState.HALF_OPEN
         return True
 
+    def end_rest(self, now: float) -> None:
+        """Let the next ``tick`` half-open the breaker, for a retry as well as for a new record."""
+        self._until = self._retries_from = now
+
     def defer_retry(self, now: float) -> bool:
         """Open the breaker again if it is too early to put a retry on trial; return True if it was."""
         if self.state is not CircuitState.HALF_OPEN or now >= self._retries_from:

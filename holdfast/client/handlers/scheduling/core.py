@@ -371,6 +371,14 @@ class RunnerCore:
                 self._cancel(call, CallState.STOPPED, now, out)
         return self._go_on(now, out)
 
+    def group_resumed(self, now: float) -> list[Decision]:
+        """End the breaker's rest, because an operator who resumes a group expects it to work again."""
+        out: list[Decision] = []
+        self._flow_control.end_rest(now)
+        if self._flow_control.tick(now, out):
+            self._steer(out)
+        return out
+
     def fill(self, now: float) -> list[Decision]:
         """Begin waiting records in free slots."""
         out: list[Decision] = []

@@ -113,6 +113,11 @@ class FlowControl:
         is_passed = record.attempt > 1 and record.offset < self._handled.get(partition_id, 0)
         return is_passed and (*partition_id, record.offset) not in self._newly_failed
 
+    def end_rest(self, now: float) -> None:
+        """Make the breaker's next trial due now."""
+        if self._circuit is not None:
+            self._circuit.end_rest(now)
+
     def tick(self, now: float, out: list[Decision]) -> bool:
         """Half-open the breaker once its pause is over; return True if it did so now."""
         if self._circuit is None or not self._circuit.tick(now):
