@@ -117,10 +117,15 @@ def with_fixed_start(definition: Definition, created_after: int) -> Definition:
     return replace(definition, start_latest=False, start_cut=(b"", created_after))
 
 
+def has_fixed_start(reader: Reader, group: str) -> bool:
+    """Tell whether a group starts at the cut of its creation."""
+    row = groups.read(reader, group) or GroupRow()
+    return reading_rules(row.definition)[0] not in (None, definition_of(row))
+
+
 def fixed_start(reader: Reader, group: str, topic: TopicRow, partition: int) -> int:
     """Return the start in a partition of a group that was created at "latest"; 0 for any other group."""
-    row = groups.read(reader, group) or GroupRow()
-    definition, late = reading_rules(row.definition)
-    if definition is None or definition == definition_of(row):
+    definition, late = reading_rules((groups.read(reader, group) or GroupRow()).definition)
+    if definition is None or not has_fixed_start(reader, group):
         return 0
     return indexed_start(reader, definition, topic, partition, late=late)

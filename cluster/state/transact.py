@@ -17,7 +17,7 @@ from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.delays import check_delays, store_delays
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.flow_rules import FlowEdit, open_flow, ranges_of
-from holdfast.cluster.state.group_positions import fixed_start
+from holdfast.cluster.state.group_positions import fixed_start, has_fixed_start
 from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.idempotency import RepeatedKeysError
 from holdfast.cluster.state.lineage import note_copies
@@ -154,7 +154,7 @@ def _check_consumption(context: EntryContext, op: log_pb2.TransactOp) -> list[Fl
             if place in seen:
                 raise _invalid("consume.flows", "of a transaction name a partition of a group twice")
             seen.add(place)
-            if flow.retries or flow.HasField("floor"):
+            if flow.retries or (flow.HasField("floor") and not has_fixed_start(context.w, group)):
                 raise _invalid("consume.flows", "of a transaction hold more than runs")
             edit, concerned = _check_flow(context, group, flow)
             chunks += concerned
@@ -202,9 +202,11 @@ def _check_flow(context: EntryContext, group: str, flow: log_pb2.FlowSettle) -> 
     if edit.state.start_offset > edit.floor:
         # Records that retention has removed count as settled, so move the committed offset past them.
         edit.raise_floor(edit.state.start_offset)
-    if not edit.has_position and (start := fixed_start(context.w, group, edit.topic, flow.partition)):
-        # This edit gives the group its first position, which must not lie before its start.
-        edit.raise_floor(start)
+    if not edit.has_position and has_fixed_start(context.w, group):
+        # This edit gives the group its first position, which must not lie before its start. Only the proposer
+        # can find a start inside an archived chunk.
+        start = fixed_start(context.w, group, edit.topic, flow.partition)
+        edit.raise_floor(max(start, min(flow.floor, edit.state.next_offset)))
     concerned = edit.settle(ranges)
     edit.close()
     return edit, concerned

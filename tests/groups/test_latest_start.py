@@ -71,6 +71,17 @@ async def test_skipping_records_keeps_the_start(client, test, skipped, left):
     assert await received(client) == left
 
 
+async def test_skipping_records_keeps_a_start_inside_an_archived_chunk(client, test):
+    await created_between(client)
+    await client.publish("t", "newer")
+    await client.set_archive("/archive")
+    await client.change_topic("t", archive_after_ms="10m")
+    await test.advance("40m")
+    assert (await client.archive_status()).topics[0].records == 3
+    await client.skip_records("g", "t", 0, [1])
+    assert await received(client) == ["newer"]
+
+
 async def test_retention_counts_what_the_group_has_missed_before_it_ran(client, test):
     await created_between(client)
     await client.change_topic("t", retention="1h")

@@ -12,10 +12,12 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.group_definition import Ordering
 from holdfast.cluster.names import check_name
+from holdfast.cluster.state.group_positions import fixed_start
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.common.feature_levels import SPREAD_MERGES
 from holdfast.common.priorities import Priority, priority_of
@@ -202,6 +204,10 @@ class TransactService(Service):
                 consume = [self._settle(item, rows, claims) for item in request.consume]
                 # ``_settle`` has claimed the records, so their leases cannot expire while admission waits.
                 with self._at_work(request.transaction_id):
+                    for item, settle in zip(request.consume, consume, strict=True):
+                        if not item.session:
+                            name_starts = partial(self._name_starts, item, rows, settle)
+                            await self._bridge.read_repaired(name_starts, _until(deadline))
                     ticket = await self._admit(request, deadline)
                 transaction = self._prepare(request, rows, consume)
                 if any(topic.schema_revision for topic in ticket.topics):
@@ -365,6 +371,16 @@ class TransactService(Service):
         claim = self._node.groups.claim(consumed)
         claims.append(claim)
         return claim.settle
+
+    def _name_starts(
+        self, consumed: bus_pb2.Consumed, rows: Mapping[str, TopicRow], settle: log_pb2.SettleOp
+    ) -> None:
+        """Name the start of a group that was created at "latest", wherever the group has no position yet."""
+        with self._store.read() as reader:
+            for place, flow in zip(consumed.places, settle.flows, strict=True):
+                is_first = groups.committed(reader, settle.group, flow.topic_id, flow.partition) is None
+                if is_first and (at := fixed_start(reader, settle.group, rows[place.topic], flow.partition)):
+                    flow.floor = at
 
 
 def _priority(topics: Iterable[TopicRow | None]) -> Priority:
