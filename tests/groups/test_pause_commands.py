@@ -295,3 +295,12 @@ def test_a_retry_names_an_open_breaker_and_a_resume_ends_its_rest(shop, is_pause
     shop.test.advance(1)
     assert sorted(handled) == [0, 1, 2]
     assert "breaker" not in shop.run("group retry billing --all").err
+
+
+def test_a_retry_succeeds_although_the_search_for_a_breaker_fails(shop, monkeypatch):
+    async def diagnose_group(*_, **__):
+        raise UnavailableError("the leader has changed")
+
+    monkeypatch.setattr("holdfast.Client.diagnose_group", diagnose_group)
+    shop.run("group create idle --topic orders")
+    assert "the leader has changed" in shop.run("group retry idle --all").err

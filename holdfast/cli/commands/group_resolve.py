@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -18,7 +17,7 @@ from holdfast.cli.framework.options import (
 )
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result
-from holdfast.errors import PermissionDeniedError
+from holdfast.errors import HoldfastError, PermissionDeniedError
 from holdfast.text import shell
 from holdfast.text.sizes import counted
 
@@ -96,13 +95,20 @@ async def _retry_all(bus: Client, name: str, replay: str | None, timeout: float 
 async def _note_obstacles(bus: Client, name: str, timeout: float | None) -> None:
     """Tell the user if a pause or an open breaker holds back the records that are due now."""
     await note_pause(bus, name, timeout)
-    with suppress(PermissionDeniedError):  # Not everybody who may retry a record may see a diagnosis.
-        if workers := (await bus.diagnose_group(name, timeout=timeout)).open_breakers:
-            pausing, resuming = shell.command("group pause", name), shell.command("group resume", name)
-            note(
-                f"the breaker is open in {counted(workers, 'worker')}, where no record runs until its rest "
-                f"is over; to end the rest now, run `{pausing}` and then `{resuming}`"
-            )
+    try:
+        workers = (await bus.diagnose_group(name, timeout=timeout)).open_breakers
+    except PermissionDeniedError:
+        return  # Not everybody who may retry a record may see a diagnosis.
+    except HoldfastError as error:
+        # The retry is stored already, so the command must not fail.
+        note(f"could not check for an open breaker: {error.message}")
+        return
+    if workers:
+        pausing, resuming = shell.command("group pause", name), shell.command("group resume", name)
+        note(
+            f"the breaker is open in {counted(workers, 'worker')}, where no record runs until its rest "
+            f"is over; to end the rest now, run `{pausing}` and then `{resuming}`"
+        )
 
 
 def _result(group: str, place: str, outcome: str, held_by: str | None) -> Result:
