@@ -287,7 +287,9 @@ def test_a_retry_names_an_open_breaker_and_a_resume_ends_its_rest(shop, is_pause
     is_down = False
     if is_paused:
         shop.run("group pause billing")
-    assert "the breaker is open in 1 worker" in shop.run("group retry billing --all").err
+    advice = shop.run("group retry billing --all").err
+    assert "the breaker is open in 1 worker" in advice
+    assert "restart the workers if they run release 1.1 or earlier" in advice
     shop.test.advance(10)
     assert handled == []
     shop.run("group pause billing")
