@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime
 
 from holdfast.text.sizes import counted
@@ -20,3 +21,10 @@ def in_flight_in_words(records: int | None) -> str:
     if records == 0:
         return "no record is in flight"
     return f"{counted(records, 'record')} {'is' if records == 1 else 'are'} still in flight"
+
+
+def silence_in_words(members: Sequence[str]) -> str:
+    """Say that these members have fallen silent."""
+    names = ", ".join(map(repr, members))
+    subject = f"worker {names} has" if len(members) == 1 else f"workers {names} have"
+    return f"{subject} fallen silent, and may still be handling records"

@@ -184,12 +184,18 @@ class GetInFlightRequest(_message.Message):
     def __init__(self, group: _Optional[str] = ...) -> None: ...
 
 class InFlight(_message.Message):
-    __slots__ = ("records", "paused")
+    __slots__ = ("records", "paused", "silent_members", "awaited_ms", "term")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    SILENT_MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    AWAITED_MS_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
     records: int
     paused: bool
-    def __init__(self, records: _Optional[int] = ..., paused: bool = ...) -> None: ...
+    silent_members: _containers.RepeatedScalarFieldContainer[str]
+    awaited_ms: int
+    term: int
+    def __init__(self, records: _Optional[int] = ..., paused: bool = ..., silent_members: _Optional[_Iterable[str]] = ..., awaited_ms: _Optional[int] = ..., term: _Optional[int] = ...) -> None: ...
 
 class SkippedLetters(_message.Message):
     __slots__ = ("count", "last_topic")

@@ -306,3 +306,12 @@ def test_a_retry_succeeds_although_the_search_for_a_breaker_fails(shop, monkeypa
     monkeypatch.setattr("holdfast.Client.diagnose_group", diagnose_group)
     shop.run("group create idle --topic orders")
     assert "the leader has changed" in shop.run("group retry idle --all").err
+
+
+def test_a_wait_that_gives_up_on_a_silent_caller_names_it(shop):
+    shop.publish("orders")
+    assert shop.bus.receive("billing", 1)
+    shop.test.advance(60)
+    assert "records may still be in flight" in shop.run("group pause billing").out
+    shop.test.advance(35)
+    assert "warning: worker 'receive' has fallen silent" in shop.run("group pause billing --wait").err

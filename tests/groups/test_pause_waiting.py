@@ -8,7 +8,7 @@ import pytest
 
 from holdfast import GroupDefinition
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import FailedPreconditionError
+from holdfast.errors import DeadlineExceededError, FailedPreconditionError
 from holdfast.testing import TestBus
 from tests.support.sim_stage import OPTIONS, Stage
 
@@ -91,6 +91,107 @@ def test_a_wait_covers_a_caller_of_receive_under_a_new_leader(ordering):
         await asyncio.wait_for(waiting, 2)
 
     play(story, ordering=ordering)
+
+
+@pytest.mark.parametrize("ordering", ["partition", "key"])
+def test_a_wait_outlasts_a_lease_until_the_caller_has_settled_every_record(ordering, caplog):
+    async def story(_, bus):
+        first, second = await bus.receive("g", 2, wait=5)
+        waiting = asyncio.create_task(bus.pause_group("g", wait=True))
+        await asyncio.sleep(CALL_SECONDS)
+        assert (await bus.diagnose_group("g")).holding_members == ("receive",)
+        assert (await bus.discard_record("g", "t[0]@2")).has_unknown_holders
+        await bus.settle([first.token])
+        with pytest.raises(DeadlineExceededError, match="worker 'receive' has fallen silent"):
+            await bus.pause_group("g", wait=True, timeout=1)
+        await bus.settle([second.token])
+        await asyncio.wait_for(waiting, 2)
+
+    play(story, ordering=ordering, ack_timeout=5)
+    assert "fallen silent" not in caplog.text
+
+
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_a_wait_names_a_caller_that_is_still_silent_a_minute_after_its_lease(has_new_leader, caplog):
+    async def story(stage, bus):
+        assert await bus.receive("g", 2, wait=5)
+        await bus.pause_group("g")
+        if has_new_leader:
+            kill_leader(stage)
+        await asyncio.sleep(63)
+        assert await bus.records_in_flight("g") is None
+        await bus.pause_group("g", wait=True, timeout=10 if has_new_leader else 5)
+
+    play(story, ordering="key", ack_timeout=5)
+    assert "group g is paused, but worker 'receive' has fallen silent" in caplog.text
+
+
+@pytest.mark.parametrize("has_records", [True, False])
+def test_a_frozen_worker_keeps_a_wait_open_only_if_it_held_records(has_records):
+    async def handle(number: int):
+        await asyncio.sleep(2 if has_records else 0)
+
+    async def work(process):
+        async with process.client(PATIENT) as bus:
+            bus.subscriber("t", group="g", ack_timeout=5)(handle)
+            await bus.run(signals=False)
+
+    async def story(stage, bus):
+        worker = stage.program("worker")
+        working = worker.loop.create_task(work(worker))
+        await asyncio.sleep(1.5)
+        worker.loop.stop_running()
+        waiting = asyncio.create_task(bus.pause_group("g", wait=True))
+        await asyncio.sleep(CALL_SECONDS)
+        assert waiting.done() is not has_records
+        worker.loop.resume()
+        await asyncio.wait_for(waiting, 3)
+        assert not working.done()
+
+    play(story, ack_timeout=5)
+
+
+def test_a_wait_remembers_a_silent_caller_that_a_new_leader_does_not_know(caplog):
+    async def story(stage, bus):
+        assert await bus.receive("g", 2, wait=5)
+        waiting = asyncio.create_task(bus.pause_group("g", wait=True, timeout=100))
+        await asyncio.sleep(20)
+        kill_leader(stage)
+        await asyncio.sleep(43)
+        assert not waiting.done()
+        await asyncio.wait_for(waiting, 4)
+
+    play(story, ordering="key", ack_timeout=5)
+    assert "group g is paused, but worker 'receive' has fallen silent" in caplog.text
+
+
+@pytest.mark.parametrize("does_return", [True, False])
+def test_a_new_leader_awaits_a_frozen_worker_for_a_minute(does_return, caplog):
+    async def handle(number: int):
+        await asyncio.sleep(2)
+
+    async def work(process):
+        async with process.client(PATIENT) as bus:
+            bus.subscriber("t", group="g", ack_timeout=5)(handle)
+            await bus.run(signals=False)
+
+    async def story(stage, bus):
+        worker = stage.program("worker")
+        working = worker.loop.create_task(work(worker))
+        await asyncio.sleep(1.5)
+        worker.loop.stop_running()
+        await asyncio.sleep(CALL_SECONDS)
+        kill_leader(stage)
+        waiting = asyncio.create_task(bus.pause_group("g", wait=True, timeout=100))
+        await asyncio.sleep(20 if does_return else 59)
+        assert not waiting.done()
+        if does_return:
+            worker.loop.resume()
+        await asyncio.wait_for(waiting, 8)
+        assert not working.done()
+
+    play(story, ack_timeout=5)
+    assert ("has fallen silent" in caplog.text) is not does_return
 
 
 def test_a_resume_fails_the_wait_and_stays_in_force():

@@ -246,13 +246,30 @@ class Operator:
     # -- pauses and recalls -------------------------------------------------
 
     async def pause_group(self):
+        began = self._bus.clock.time()
         await self._fill_prefetch()
         await self._client.pause_group(GROUP)
         stop = self._note_stop("pause")
         await self._hold()
         await self.look()
         stop.until = self._bus.clock.time()
+        await self._check_wait(began)
         await self._client.resume_group(GROUP)
+
+    async def _check_wait(self, since):
+        """Check that a wait would not succeed during a call, and would blame no living worker for silence.
+
+        The wait does not cover a call that has lost its record, as one from before ``since`` may have.
+        """
+        history, found = self._history, await self._client._get_in_flight(GROUP, None)
+        # These workers never freeze, so only one that has died before an election can count as silent.
+        may_be_silent = history.times_of("crash", "kill_worker", "deploy", "stop_workers")
+        history.require(may_be_silent or not found.silent_members, f"wait: it names {found.silent_members}")
+        is_covered = not self._mix.has("semantics=at_most_once", "max_lease")
+        if is_covered and found.HasField("records") and not found.records:
+            running = [it for it in history.handlings if it.began > since and not it.outcome]
+            held = [it.item for it in running if it.ignored_at == math.inf]
+            history.require(not held, f"wait: it would succeed during the calls of {held}")
 
     async def recall(self):
         items, kind = await self._fill_prefetch(), self._mix.get("recall")

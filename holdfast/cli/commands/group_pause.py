@@ -12,7 +12,7 @@ from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result
 from holdfast.text import shell
-from holdfast.text.pauses import in_flight_in_words, paused_since
+from holdfast.text.pauses import in_flight_in_words, paused_since, silence_in_words
 
 if TYPE_CHECKING:
     from holdfast import Client
@@ -58,7 +58,10 @@ def pause(
             if in_flight:
                 note(f"{name} is paused; waiting, because {in_flight_in_words(in_flight)}")
             # A second `pause_group` would undo a resume that somebody has made since the first.
-            await bus._wait_for_calls(name, asyncio.get_running_loop().time() + (timeout or _WAIT_SECONDS))
+            deadline = asyncio.get_running_loop().time() + (timeout or _WAIT_SECONDS)
+            if silent := await bus._wait_for_calls(name, deadline):
+                warnings = [*warnings, silence_in_words(silent)]
+                note(f"warning: {warnings[-1]}")
             in_flight = 0
         assert group.paused_at is not None
         waiting = Note(f"to wait for running calls: {shell.command('group pause', name, wait=True)}")

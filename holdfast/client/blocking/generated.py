@@ -897,7 +897,9 @@ class BlockingCalls:
             await bus.pause_group("billing", wait=True, timeout=300)
 
         Args:
-            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait.
+            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait. If a worker
+                falls silent with records, the call waits for it until 60 s after its lease has ended. It then
+                returns, and logs a warning that names the worker.
 
         Raises:
             UnknownGroupError: the group does not exist.
@@ -1037,7 +1039,7 @@ class BlockingCalls:
         At-most-once records do not count, because they are settled before their delivery.
 
         Returns:
-            The number, or None while the leader cannot tell, as just after an election.
+            The number, or None while the leader cannot tell, as just after an election or a lease's timeout.
 
         Raises:
             UnknownGroupError: the group does not exist.

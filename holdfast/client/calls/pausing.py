@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+from math import ceil
 
 from holdfast.client.calls.base import Calls
 from holdfast.client.model.groups import GroupInfo, from_group
 from holdfast.client.model.inputs import to_text
 from holdfast.client.model.times import Duration, to_seconds
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError
-from holdfast.text.pauses import in_flight_in_words
+from holdfast.text.pauses import in_flight_in_words, silence_in_words
 from holdfast.text.shell import command
 from holdfast.v1 import groups_pb2
 from holdfast.v1.methods import Groups
+
+logger = logging.getLogger(__name__)
 
 _POLL_S = 0.1
 #: Each poll gets at least this long, so that a timeout reports the records and not the last poll.
@@ -35,7 +39,9 @@ class PauseCalls(Calls):
             await bus.pause_group("billing", wait=True, timeout=300)
 
         Args:
-            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait.
+            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait. If a worker
+                falls silent with records, the call waits for it until 60 s after its lease has ended. It then
+                returns, and logs a warning that names the worker.
 
         Raises:
             UnknownGroupError: the group does not exist.
@@ -46,8 +52,8 @@ class PauseCalls(Calls):
         deadline = asyncio.get_running_loop().time() + to_seconds(timeout, self.options.timeout)
         request = groups_pb2.PauseGroupRequest(name=to_text(name, "name"), paused=True)
         group = await self._connected.call(Groups.PauseGroup, request, timeout)
-        if wait:
-            await self._wait_for_calls(name, deadline)
+        if wait and (silent := await self._wait_for_calls(name, deadline)):
+            logger.warning("group %s is paused, but %s", name, silence_in_words(silent))
         return from_group(group)
 
     async def resume_group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:
@@ -66,7 +72,7 @@ class PauseCalls(Calls):
         At-most-once records do not count, because they are settled before their delivery.
 
         Returns:
-            The number, or None while the leader cannot tell, as just after an election.
+            The number, or None while the leader cannot tell, as just after an election or a lease's timeout.
 
         Raises:
             UnknownGroupError: the group does not exist.
@@ -77,16 +83,31 @@ class PauseCalls(Calls):
         request = groups_pb2.GetInFlightRequest(group=to_text(group, "group"))
         return await self._connected.call(Groups.GetInFlight, request, timeout)
 
-    async def _wait_for_calls(self, name: str, deadline: float) -> None:
+    async def _wait_for_calls(self, name: str, deadline: float) -> list[str]:
+        """Wait until no record is in flight, and name the silent workers that have never answered."""
         now = asyncio.get_running_loop().time
+        last, last_at = groups_pb2.InFlight(), 0.0
+        # A new leader may not know the silent workers of the former one, so this call waits for them itself.
+        forgotten: set[str] = set()
+        awaited_until = 0.0
         while (found := await self._get_in_flight(name, max(deadline - now(), _LAST_CALL_S))).paused:
-            if (records := _records(found)) == 0:
-                return
+            if found.term != last.term and last.silent_members:
+                forgotten.update(last.silent_members)
+                awaited_until = max(awaited_until, last_at + last.awaited_ms / 1_000)
+            last, last_at = found, now()
+            records, silent = _records(found), sorted(forgotten.union(found.silent_members))
+            left = max(awaited_until - now(), found.awaited_ms / 1_000)
+            if records == 0 and not left:
+                return silent
             if now() + _POLL_S >= deadline:
+                why = (
+                    f"{silence_in_words(silent)}; wait again, for up to {ceil(left)} s more"
+                    if left and not records
+                    else f"{in_flight_in_words(records)}; wait again, or stop the worker if its call hangs; "
+                    f"`{command('group describe', name)}` names that worker"
+                )
                 raise DeadlineExceededError(
-                    f"group {name!r} stays paused, but {in_flight_in_words(records)}; wait again, or stop "
-                    f"the worker if its call hangs; `{command('group describe', name)}` names that worker",
-                    metadata={"group": name},
+                    f"group {name!r} stays paused, but {why}", metadata={"group": name}
                 )
             await asyncio.sleep(_POLL_S)
         raise FailedPreconditionError(

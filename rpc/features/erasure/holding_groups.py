@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
-from holdfast.cluster.delivery.group.shared.recalls import is_out_of_reach, may_hold_removed
+from holdfast.cluster.delivery.group.live_groups import LiveGroups
+from holdfast.cluster.delivery.group.reports.unknown_holders import Holders, holders_of
+from holdfast.cluster.delivery.group.shared.recalls import may_hold_removed
 from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.names import live_group
 from holdfast.rpc.runtime.node import Node
 from holdfast.storage import group_members, groups
+from holdfast.storage.port import Reader
 
 #: Members get this long to answer a recall, so that a group which has given everything back is not named.
 _ANSWER_S, _POLL_S = 0.25, 0.05
@@ -21,10 +24,11 @@ async def holding_groups(node: Node, topic_ids: Collection[int], timeout: float)
     Raises:
         HoldfastError: this broker no longer leads.
     """
-    live = node.groups.host().live.groups
-    found = _with_absent_members(node, topic_ids, live)
-    readers = [it.state for it in live.values() if not it.state.topics.keys().isdisjoint(topic_ids)]
-    found.update(state.name for state in readers if is_out_of_reach(state))
+    live = node.groups.host().live
+    readers = [it.state for it in live.groups.values() if not it.state.topics.keys().isdisjoint(topic_ids)]
+    with node.store.read() as reader:
+        names = {state.name for state in readers} | _unloaded_readers(reader, topic_ids, live)
+        found = {name for name in names if holders_of(reader, name, live) is not Holders.KNOWN}
     holding = [state for state in readers if _holds(state, topic_ids)]
     for _ in range(int(min(_ANSWER_S, timeout) / _POLL_S)):
         if holding:
@@ -39,10 +43,11 @@ def _holds(state: GroupState, topic_ids: Collection[int]) -> bool:
     return any(it.key[0] in topic_ids and may_hold_removed(state, it) for it in state.partitions)
 
 
-def _with_absent_members(node: Node, topic_ids: Collection[int], loaded: Collection[str]) -> set[str]:
-    """Return the topics' groups that have members of an earlier leader, of which none has returned."""
-    with node.store.read() as reader:
-        names = {name for name, _, _ in group_members.scan_all(reader) if name not in loaded}
-        return {
-            name for name in names if any(it.topic_id in topic_ids for it in groups.offsets(reader, name))
-        }
+def _unloaded_readers(reader: Reader, topic_ids: Collection[int], live: LiveGroups) -> set[str]:
+    """Return the topics' groups that are not in memory, but have silent members or an earlier leader's."""
+    names = {name for name, _, _ in group_members.scan_all(reader)} | live.silences.groups
+    return {
+        name
+        for name in names - live.groups.keys()
+        if any(it.topic_id in topic_ids for it in groups.offsets(reader, name))
+    }

@@ -66,7 +66,13 @@ class TokenRouter:
                     else:
                         refused[item.text] = error
             late.sort(key=lambda item: item.token.offset)
-            return refused | (await self._settle_late(late) if late else {})
+            if late:
+                refused |= await self._settle_late(late)
+            for lease, those in by_lease.items():
+                ended = (it.token for it in those if not isinstance(it.outcome, bus_pb2.Extension))
+                places = ((it.key, it.offset) for it in ended)
+                self._host.live.silences.note_outcomes(self._name, lease, places)
+            return refused
 
     async def _settle_lease(
         self, session: str, number: int, items: Sequence[Item]

@@ -45,7 +45,7 @@ class GroupDiagnosisService(Service):
         live = self._node.groups.host().live
         live.flush_acks(request.group)  # The count cannot be 0 before the acks are stored.
         with self._store.read() as reader:
-            return count_in_flight(reader, request.group, live.groups)
+            return count_in_flight(reader, request.group, live)
 
     def _look(self, name: str) -> groups_pb2.Diagnosis:
         live = self._node.groups.host().live
@@ -56,7 +56,7 @@ class GroupDiagnosisService(Service):
                 reader, name, group, live.now, self._bridge.stamp_us(), is_saturated=is_saturated
             )
             if found.paused_at_us:
-                found.holding_members.extend(holding_members(reader, name, live.groups, MAX_NAMED))
+                found.holding_members.extend(holding_members(reader, name, live, MAX_NAMED))
         found.retention_used.update(
             {it.topic: it.share for it in self._node.retention_risks if (it.kind, it.name) == ("group", name)}
         )

@@ -13,7 +13,7 @@ from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
 from holdfast.cluster.delivery.dead_letters.record_format import column
 from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, is_settled
 from holdfast.cluster.delivery.events import RecordsDied
-from holdfast.cluster.delivery.group.shared.recalls import is_out_of_reach
+from holdfast.cluster.delivery.group.reports.unknown_holders import Holders, holders_of
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.group_rows import start_of
 from holdfast.cluster.delivery.settling.pending import Charge
@@ -37,7 +37,7 @@ from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.find_record import holding_member
 from holdfast.rpc.services.groups.retries import find_place, stored_group
-from holdfast.storage import flow_keys, flows, group_members, groups, partitions, retries, topics
+from holdfast.storage import flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
@@ -158,11 +158,8 @@ class ResolveRecordService(Service):
 
     def _has_unknown_holders(self, name: str) -> bool:
         """Tell whether a member may have records for which this leader knows no lease."""
-        group = self._node.groups.host().live.groups.get(name)
-        if group is not None and not group.state.members.empty:
-            return is_out_of_reach(group.state)
         with self._store.read() as reader:
-            return next(group_members.scan(reader, name), None) is not None
+            return holders_of(reader, name, self._node.groups.host().live) is not Holders.KNOWN
 
     def _extend(self, plan: _Plan, request: groups_pb2.ResolveRecordRequest) -> list[_Plan]:
         """Add further records to the operation, so that they share one log entry."""

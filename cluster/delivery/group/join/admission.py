@@ -13,9 +13,11 @@ from holdfast.cluster.delivery.membership.join_queue import JoinQueue
 from holdfast.cluster.delivery.membership.lease_timeouts import LeaseTimeouts
 from holdfast.cluster.delivery.membership.rivals import find_rival
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.membership.silences import Place
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.lease_ages import Ages
 from holdfast.cluster.delivery.times import earliest
+from holdfast.cluster.group_definition import Semantics
 from holdfast.cluster.state.redeliveries import Cause
 from holdfast.common.offset_runs import count
 from holdfast.errors import FencedError, HoldfastError, LimitExceededError, UnavailableError
@@ -57,6 +59,7 @@ class MemberAdmission:
         self._sending = sending
         self._since = since
         self._patience = state.context.patience
+        self._silences = state.context.silences
 
     # -- joining ------------------------------------------------------------
 
@@ -165,6 +168,7 @@ class MemberAdmission:
         topics = [topic.name for topic in state.topics.values()]
         rival = find_rival(session.hello, state.members.sessions.values(), topics)
         session.welcomed = session.assignment_due = True
+        self._silences.note_message(state.name, session.member)
         self._sending.spreading.note_free_slots(session)
         welcome = messages.welcome(
             session, state.definition, kept, state.created_us, state.before_workers, rival
@@ -234,6 +238,8 @@ class MemberAdmission:
         if current:
             # Without a connection the member cannot release its partitions, so no handover waits for it.
             state.keep(session, keeps=False)
+        if current and orderly:
+            self._silences.note_message(state.name, session.member)
         if current and not kept:
             self.take_back(session, now, Cause.HANDOVER if orderly else Cause.DEATH)
         if session.earlier is not None:
@@ -263,6 +269,9 @@ class MemberAdmission:
             through: the highest lease number to end, or None for all leases.
         """
         held, dying = session.holder.in_flight, 0
+        # A caller of `Receive` has no connection to lose. Its restored lease ends with its receiver's seat.
+        is_silent_caller = session.hello.by_calls and cause in (Cause.SILENCE, Cause.DEATH)
+        places = self._places_of(session) if is_silent_caller else set()
         for partition, offsets in blamed.lost:
             self._progress.note_loss(partition, offsets, now)
         charged = lease_recovery.give_up(
@@ -281,6 +290,10 @@ class MemberAdmission:
             self._progress.charge(partition, each, blamed.cause, now, blamed.error, width)
             dying += blame.is_fatal(self.state, partition, each.offset, blamed.cause)
         returned = held - session.holder.in_flight
+        if returned and is_silent_caller:
+            self._silences.note_caller(self.state.name, session, places - self._places_of(session), now)
+        elif returned and cause is Cause.SILENCE:
+            self._silences.note_stream(self.state.name, session.member, session.name, now)
         if cause is Cause.MAX_LEASE and returned:
             session.holder.has_overrun = session.holder.is_stalled = True
         self._progress.count_returned(cause, returned, now, dying)
@@ -288,6 +301,14 @@ class MemberAdmission:
             session.notify()  # Wake the member's receiver, which then rewrites the stored lease.
         self.state.rebalance_due |= bool(self.state.rebalance.draining)
         self._notifications.wake()
+
+    def _places_of(self, session: Session) -> set[Place]:
+        return {
+            (partition.key, offset)
+            for partition in (self.state.partitions if session.holder.in_flight else ())
+            for lease in partition.flow.leases.of(session.holder)
+            for offset in range(lease.first, lease.end)
+        }
 
     # -- times --------------------------------------------------------------
 
@@ -304,6 +325,10 @@ class MemberAdmission:
         state, admitted_until = self.state, self._patience.admitted_until(now)
         if expelled := state.members.count_overdue(admitted_until):
             state.context.report(MembersExpelled(state.name, expelled))
+        if state.definition.semantics != Semantics.AT_MOST_ONCE:
+            # Only the earlier leader knew whether these members held records, or had fallen silent with some.
+            for seat in state.members.never_returned(self._since, admitted_until):
+                self._silences.note_stream(state.name, seat.member, seat.name, now)
         lost, some = state.members.tick(admitted_until)
         for session in lost:
             self.lose(session, now)

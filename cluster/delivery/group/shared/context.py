@@ -12,6 +12,7 @@ from holdfast.cluster.delivery.group.shared.shared_limits import SharedLimits
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.patience import Patience
+from holdfast.cluster.delivery.membership.silences import Silences
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import DeadLetter
@@ -110,6 +111,7 @@ class GroupContext:
         budget: gives the budget for judging records. A broker gives its one budget; the default is a new one
             each time, for callers that have no event loop to share.
         patience: postpones the deadlines of members while the leader is behind.
+        silences: the members that have lost their leases by silence, and have not answered since.
         spacing: lets the acks of many groups share a log entry.
     """
 
@@ -129,6 +131,7 @@ class GroupContext:
     shared_limits: dict[str, SharedLimits] = field(default_factory=dict)
     budget: Callable[[], Budget] = Budget
     request_load: RequestLoad = lambda _chunk, _wake: None
+    silences: Silences = field(default_factory=Silences)
     patience: Patience = field(init=False)
     spacing: Spacing = field(init=False)
 

@@ -20,7 +20,6 @@ from holdfast.cluster.delivery.group.shared.shared_limits import NO_LIMITS, Limi
 from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.leases import Holder
-from holdfast.cluster.group_definition import Semantics
 from holdfast.common.offset_runs import count
 from holdfast.storage import partitions
 from holdfast.storage.damage import DamagedRowError
@@ -139,11 +138,3 @@ def _removal_of_held(state: GroupState, partition: GroupPartition) -> int:
     else:
         is_held = any(it.first < log.rewrites.removed_below for it in flow.leases)
     return log.rewrites.changed_at if is_held else 0
-
-
-def is_out_of_reach(state: GroupState) -> bool:
-    """Tell whether a member may have records for which this leader knows no lease."""
-    if state.definition.semantics == Semantics.AT_MOST_ONCE:
-        return not state.members.empty
-    sessions = (seat.session for seat in state.members.seats.values() if not seat.over)
-    return any(it is None or it.silent or not it.welcomed or it.holder.is_stalled for it in sessions)
