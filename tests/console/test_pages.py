@@ -19,7 +19,7 @@ import pytest
 import typer.main
 
 import holdfast
-from holdfast import GroupDefinition, Nack, Retry
+from holdfast import Breaker, GroupDefinition, Nack, Retry
 from holdfast.cli.app import app as command_line
 from holdfast.client.model.error_text import with_traceback
 from holdfast.errors import UnavailableError
@@ -444,6 +444,17 @@ async def test_the_records_behind_a_stuck_key_are_not_counted_as_0_without_a_wor
     assert "No worker is running" in group
     assert "Retry now" in group
     assert "Holds up" not in group
+
+
+async def test_a_due_retry_is_not_shown_as_due_now_while_a_breaker_rests(shop):
+    @shop.test.subscriber("orders", group="mail", ordering="key", breaker=Breaker(failures=3, rest=300))
+    async def mail(order: bytes):
+        raise ConnectionError
+
+    await shop.test.settle()
+    await shop.bus.publish_many("orders", [b"x"] * 3, ["a", "b", "c"])
+    await shop.test.advance(30)
+    assert 'data-label="Next try">when the breaker allows<' in await get(shop, "/groups/mail")
 
 
 async def test_timers_are_searched_paged_paused_and_run(shop):
