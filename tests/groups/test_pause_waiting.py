@@ -120,6 +120,7 @@ def test_a_wait_names_a_caller_that_is_still_silent_a_minute_after_its_lease(has
             kill_leader(stage)
         await asyncio.sleep(63)
         assert await bus.records_in_flight("g") is None
+        # A new leader ends the lease only when the receiver's seat ends, which is 5 s later.
         await bus.pause_group("g", wait=True, timeout=10 if has_new_leader else 5)
 
     play(story, ordering="key", ack_timeout=5)

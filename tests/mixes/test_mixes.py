@@ -188,6 +188,12 @@ async def test_the_check_finds_a_planted_bug_of_a_pause_or_a_recall(name, rule, 
         assert rule in str(await violations(text))
 
 
+async def test_the_check_finds_a_wait_that_succeeds_during_a_call(monkeypatch):
+    assert await violations("9 pause_group") == []
+    monkeypatch.setattr("holdfast.cluster.delivery.group.reports.in_flight._leased", lambda group: 0)
+    assert "wait:" in str(await violations("9 pause_group"))
+
+
 @pytest.mark.parametrize(
     ("text", "waiting"),
     [
