@@ -30,6 +30,10 @@ def appends(draw: st.DrawFn) -> tuple[peer_pb2.PeerFrame, peer_pb2.PeerFrame, li
     for field in body.DESCRIPTOR.fields:
         if field.type == FieldDescriptor.TYPE_STRING:
             getattr(body, field.name).extend(draw(st.lists(st.sampled_from(["n1", "n2"]), max_size=2)))
+        elif field.name == "check":
+            if draw(st.booleans()):
+                agreed = peer_pb2.AgreedState(index=draw(NUMBERS), hash=b"8 bytes.", is_binding=True)
+                body.check.CopyFrom(peer_pb2.StateCheck(index=draw(NUMBERS), agreed=agreed))
         elif field.name != "entries":
             setattr(body, field.name, draw(VALUES[field.type]))
     commands = []
