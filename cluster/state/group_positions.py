@@ -119,13 +119,18 @@ def with_fixed_start(definition: Definition, created_after: int) -> Definition:
 
 def has_fixed_start(reader: Reader, group: str) -> bool:
     """Tell whether a group starts at the cut of its creation."""
-    row = groups.read(reader, group) or GroupRow()
-    return reading_rules(row.definition)[0] not in (None, definition_of(row))
+    return _is_fixed(groups.read(reader, group) or GroupRow())
 
 
 def fixed_start(reader: Reader, group: str, topic: TopicRow, partition: int) -> int:
     """Return the start in a partition of a group that was created at "latest"; 0 for any other group."""
-    definition, late = reading_rules((groups.read(reader, group) or GroupRow()).definition)
-    if definition is None or not has_fixed_start(reader, group):
+    row = groups.read(reader, group) or GroupRow()
+    definition, late = reading_rules(row.definition)
+    if definition is None or not _is_fixed(row):
         return 0
     return indexed_start(reader, definition, topic, partition, late=late)
+
+
+def _is_fixed(row: GroupRow) -> bool:
+    about = stored(row)
+    return about.created_after > 0 and about.definition.start.latest
