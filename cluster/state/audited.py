@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
+from typing import cast
 
 from holdfast.cluster.names import AUDIT_TOPIC as AUDIT_TOPIC  # noqa: PLC0414
 from holdfast.cluster.state.append import check_append, store_append
 from holdfast.cluster.state.change_retention import keep_unlisted
 from holdfast.cluster.state.changed_states import change_from, state_of
 from holdfast.cluster.state.context import EntryContext
+from holdfast.cluster.state.hashing import is_same_row
 from holdfast.cluster.state.topic_ops import define_topic
 from holdfast.common.feature_levels import DECISIONS, FORMER_VALUES
 from holdfast.errors import InvalidArgumentError, MalformedBatchError
 from holdfast.storage import changes, topics
-from holdfast.storage.port import WHOLE, Place, Table, Writer
+from holdfast.storage.port import Table, Writer
+from holdfast.storage.views import View
 from holdfast.v1 import log_pb2
 from holdfast.v1.changes_pb2 import Change
 
@@ -51,7 +54,7 @@ def audited(
     context.count_references()
     before = state_of(context, inner) if has_values else None
     noting = _NotingWriter(context.w)
-    context.w = noting
+    context.w = cast(Writer, noting)
     try:
         result = carry_out(context, inner, blob_start, blob_length - length)
     finally:
@@ -79,18 +82,18 @@ def _keep(context: EntryContext, op: log_pb2.AuditedOp, start: int, change: Chan
         changes.write_annex(context.w, topic.id, acks[0].base_offset, annex)
 
 
-class _NotingWriter(Writer):
+class _NotingWriter(View):
     """Wraps the open transaction, and notes whether a row changes. Writing a cursor does not count."""
 
-    __slots__ = ("changed", "w")
-
     def __init__(self, w: Writer) -> None:
+        super().__init__(w, None, None)
         self.w = w
         self.changed = False
 
     def put(self, table: Table, key: bytes, value: bytes) -> None:
         # A cursor is internal bookkeeping, not a change that the caller asked for.
-        self.changed = self.changed or (table is not Table.CURSORS and self.w.get(table, key) != value)
+        if not self.changed and table is not Table.CURSORS:
+            self.changed = not is_same_row(table, key, self.get(table, key), value)
         self.w.put(table, key, value)
 
     def append(self, table: Table, key: bytes, value: bytes) -> None:
@@ -101,37 +104,3 @@ class _NotingWriter(Writer):
         gone = self.w.delete(table, key)
         self.changed = self.changed or gone
         return gone
-
-    def get(self, table: Table, key: bytes) -> bytes | None:
-        return self.w.get(table, key)
-
-    def get_slice(self, table: Table, key: bytes, start: int, length: int) -> bytes | None:
-        return self.w.get_slice(table, key, start, length)
-
-    def scan(
-        self, table: Table, start: bytes = b"", stop: bytes | None = None, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
-        return self.w.scan(table, start, stop, reverse=reverse)
-
-    def scan_keys(
-        self, table: Table, start: bytes = b"", stop: bytes | None = None, *, reverse: bool = False
-    ) -> Iterator[bytes]:
-        return self.w.scan_keys(table, start, stop, reverse=reverse)
-
-    def floor(self, table: Table, key: bytes) -> tuple[bytes, bytes] | None:
-        return self.w.floor(table, key)
-
-    def count(self, table: Table) -> int:
-        return self.w.count(table)
-
-    def last_key(self, table: Table) -> bytes | None:
-        return self.w.last_key(table)
-
-    def is_cached(self, table: Table, key: bytes, start: int = 0, length: int = WHOLE) -> bool:
-        return self.w.is_cached(table, key, start, length)
-
-    def cached_rows(self, table: Table, start: bytes, rows: int) -> int:
-        return self.w.cached_rows(table, start, rows)
-
-    def load(self, table: Table, places: Iterable[Place]) -> int:
-        return self.w.load(table, places)

@@ -84,6 +84,13 @@ class HashingWriter(View):
             state_hash.write(self._w, xxh3_64_digest(state_hash.read(self._w) + b"".join(digests), index))
 
 
+def is_same_row(table: Table, key: bytes, old: bytes | None, new: bytes) -> bool:
+    """Tell whether two values of a row have the same content, whichever library has ordered their maps."""
+    if old is None or table not in _WITH_MAPS:
+        return old == new
+    return _stable(table, key, old) == _stable(table, key, new)
+
+
 def _stable(table: Table, key: bytes, value: bytes) -> bytes:
     """Return a row's value with its message, if it has one with a map, replaced by the message's content."""
     if (place := _WITH_MAPS[table](key)) is None:

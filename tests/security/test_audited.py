@@ -8,8 +8,9 @@ from holdfast.cluster.commands import encode_audited, encode_entry, encode_op
 from holdfast.cluster.state.audited import AUDIT_TOPIC
 from holdfast.cluster.state.events import OperationRefused
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.cluster.state.operations import OPERATIONS, Operation
 from holdfast.records import decode_batch, encode_batch
-from holdfast.storage import partitions, topics
+from holdfast.storage import groups, partitions, topics
 from holdfast.storage.digests import recompute_digest
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2, topics_pb2
@@ -77,6 +78,22 @@ def test_an_operation_that_changes_nothing_leaves_no_record(first: bytes, again:
     assert trail(replica) == ["first"]
     assert not replica.run(audited(again, "again")).results[0].HasField("error")
     assert trail(replica) == ["first"]
+
+
+@pytest.mark.parametrize(("second", "is_change"), [(7, False), (8, True)])
+def test_the_order_of_a_stored_map_is_no_change(monkeypatch, second, is_change) -> None:
+    def write(w, *pairs):
+        parts = (log_pb2.GroupRow(missed=dict([pair])).SerializeToString() for pair in pairs)
+        groups.write(w, "g", groups.GroupRow(0, 1, b"".join(parts)))
+        return log_pb2.OpResult()
+
+    # No operation writes such a row again without a change, so this test gives one that rule.
+    rewriting = Operation(lambda context, _: write(context.w, (2, second), (1, 5)))
+    monkeypatch.setitem(OPERATIONS, "pause_group", rewriting)
+    replica = Replica()
+    write(replica.w, (1, 5), (2, 7))
+    replica.do(audited(op(pause_group={"group": "g"})))
+    assert trail(replica) == ["change"] * is_change
 
 
 def test_a_repeated_transaction_is_recorded_once() -> None:
