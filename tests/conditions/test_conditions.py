@@ -3,6 +3,7 @@
 import json
 import pickle
 from contextlib import suppress
+from itertools import product
 
 import pytest
 from hypothesis import given
@@ -10,6 +11,7 @@ from hypothesis import strategies as st
 
 import holdfast
 from holdfast.conditions import Condition, EvaluationError, KeyExpression, Subject
+from holdfast.conditions.values import FUNCTIONS, METHODS
 from holdfast.errors import InvalidArgumentError
 
 
@@ -68,6 +70,26 @@ def test_an_error_names_its_cause_and_is_no_match(text, record, cause):
     with pytest.raises(EvaluationError) as raised:
         Condition(text).test(record)
     assert str(raised.value).partition("; ")[0] == cause
+
+
+def test_no_error_quotes_the_record():
+    """Whoever has any grant on a group sees its filter's last error, also without `consume` on the topic."""
+    value = b'{"s": "secret", "n": 4711, "d": 4711e30, "list": ["secret"], "map": {"secret": 4711}}'
+    headers = [("a", b"secret"), ("raw", b"secret\xff"), ("secret", b"\xff")]
+    records = [subject(value, key=b"secret", headers=headers), subject(b"secret", key=b"secret\xff")]
+    parts = ["key", "headers", "headers.a", "headers.raw", "json"]
+    parts += [f"json.{name}" for name in ("s", "n", "d", "list", "map")]
+    forms = ["{0}", "!{0}", "{0} && {1}", "{0} < {1}", "{0} in {1}", "{0}[{1}] == 1", "has({0}.x.y)"]
+    forms += [f"{name}({{0}}) == 1" for name in FUNCTIONS] + [f"{{0}}.{name}({{1}})" for name in METHODS]
+    errors = set()
+    for text in {form.format(left, right) for form, left, right in product(forms, parts, parts)}:
+        for record in records:
+            try:
+                Condition(text).test(record)
+            except EvaluationError as error:
+                errors.add(str(error))
+    assert len(errors) > 100
+    assert [error for error in errors if "secret" in error or "711" in error] == []
     assert not holdfast.Condition(text).matches(
         holdfast.Record("orders", 0, 0, record.key, record.value, 0, 0, record.headers)
     )
