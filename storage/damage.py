@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from holdfast.errors import StorageError
 from holdfast.storage.port import Table
+from holdfast.text.advice import refill_steps
 
 #: The advice for operators when a replica's stored data can no longer be trusted. Only a leader among
 #: the other brokers proves that they are a majority without this replica.
@@ -17,12 +18,7 @@ START_OVER = (
 )
 
 #: The advice for a broker whose state has diverged. Its directory may hold the only trace of the cause.
-MOVE_ASIDE = (
-    "stop this broker. If `holdfast cluster status` then still shows a leader, move its data directory aside "
-    "and start it with an empty one, with --join unless it has the setting `members`: it copies the others' "
-    "data. Keep the old directory until you know the cause, which is a damaged disk or a bug in Holdfast. "
-    "Without a leader, keep the directory in its place and start all brokers"
-)
+MOVE_ASIDE = refill_steps("this broker")
 
 #: Rows of these tables can be repaired from another replica; ``cluster/raft/repair.py`` says when.
 _REPAIRABLE = frozenset((Table.JOURNAL, Table.INDEX))

@@ -18,16 +18,15 @@ from typing import Literal
 
 from holdfast import Client, ClusterHealth, PartitionDigest
 from holdfast.operations.findings import Finding, diverged_brokers
+from holdfast.text.advice import refill_steps
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 
 Verdict = Literal["equal", "differ", "busy"]
 
 _ROUNDS = 5
-_REFILL = (
-    "To refill a broker, stop it, and check that `holdfast cluster status` still shows a leader. Move its "
-    "data directory aside, and start it with an empty one, with --join unless it has the setting `members`."
-)
+_REFILL = f"To refill a broker, {refill_steps('it')}."
+_ADD_THIRD = "Before you stop a voter, add a third one, because one of two voters is no majority."
 _UPGRADED = "If the brokers run different releases, the majority may have a bug, so check its records first."
 
 
@@ -57,10 +56,15 @@ class DigestRow:
 
 @dataclass(frozen=True, slots=True)
 class DigestView:
-    """Holds the replicas that were compared."""
+    """Holds the replicas that were compared.
+
+    Attributes:
+        voters: the brokers that vote. Only the cure needs them, so the list is empty unless copies differ.
+    """
 
     nodes: list[str]
     rows: list[DigestRow]
+    voters: list[str]
 
     @property
     def verdict(self) -> Verdict:
@@ -77,13 +81,15 @@ class DigestView:
         copies = [_copies(row.replicas) for row in self.differing]
         held = {node: tuple(each.get(node) for each in copies) for node in self.nodes}
         ((usual, count),) = Counter(held.values()).most_common(1)
-        odd = ", ".join(node for node in self.nodes if held[node] != usual)
-        which = (
-            f"The other brokers agree, so refill {odd}"
-            if 2 * count > len(self.nodes)
-            else "No majority agrees, so choose the broker to keep, let it lead, and refill the others"
-        )
-        return f"{which}. {_REFILL} {_UPGRADED}"
+        if 2 * count > len(self.nodes):
+            suspects = [node for node in self.nodes if held[node] != usual]
+            which = f"The other brokers agree, so refill {', '.join(suspects)}."
+        else:
+            suspects = self.nodes
+            which = "No majority agrees, so choose the broker to keep, let it lead, and refill the others."
+        if len(self.voters) == 2 and any(node in self.voters for node in suspects):
+            which += f" {_ADD_THIRD}"
+        return f"{which} {_REFILL} {_UPGRADED}"
 
 
 async def compare_replicas(bus: Client, topic: str, timeout: float, rounds: int = _ROUNDS) -> DigestView:
@@ -103,7 +109,11 @@ async def compare_replicas(bus: Client, topic: str, timeout: float, rounds: int 
         }
         if all(row.verdict != "busy" for row in rows.values()):
             break
-    return DigestView(list(answers), list(rows.values()))
+    voters = []
+    if any(row.verdict == "differ" for row in rows.values()):
+        members = (await bus.cluster_health(timeout=timeout)).info.members
+        voters = [member.node_id for member in members if not member.learner]
+    return DigestView(list(answers), list(rows.values()), voters)
 
 
 def of_digests(view: DigestView) -> Iterator[Finding]:

@@ -35,6 +35,16 @@ def lost_majority_advice(emptied: Set[str], voters: Set[str]) -> str:
     )
 
 
+def refill_steps(broker: str) -> str:
+    """Return the steps that replace a broker's state with the others'. They begin inside a sentence."""
+    return (
+        f"stop {broker}. If `holdfast cluster status` then still shows a leader, move its data directory "
+        "aside and start it with an empty one, with --join unless it has the setting `members`: it copies "
+        "the others' data. Keep the old directory until you know the cause, which is a damaged disk or a bug "
+        "in Holdfast. Without a leader, keep the directory in its place and start all brokers"
+    )
+
+
 def pause_advice(
     group: str, topic: str, partition: int, offset: int, reason: str, replay: str = ""
 ) -> str | None:

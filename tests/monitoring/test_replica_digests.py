@@ -1,11 +1,13 @@
 """The comparison of stored digests finds a quiet partition that differs, and never blames a busy one."""
 
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
 from holdfast import PartitionDigest
 from holdfast.operations.replicas import compare_replicas, of_digests
+from holdfast.storage.damage import MOVE_ASIDE
 
 NODES = ("n1", "n2", "n3")
 
@@ -17,8 +19,12 @@ class Replicas:
         state_at: returns a broker's end offset and digest for each topic at a log index.
     """
 
-    def __init__(self, seed, state_at, *, lead=6):
+    def __init__(self, seed, state_at, *, lead=6, learners=()):
         self.rng, self.state_at, self.lead, self.committed = Random(seed), state_at, lead, 10
+        self.members = [Mock(node_id=node, learner=node in learners) for node in NODES]
+
+    async def cluster_health(self, timeout):
+        return Mock(info=Mock(members=self.members))
 
     async def replica_digests(self, topic, timeout):
         indexes = {node: self.committed + self.rng.randrange(self.lead) for node in NODES}
@@ -75,3 +81,22 @@ async def test_a_missing_topic_is_found_at_one_index():
 async def test_without_a_majority_the_operator_chooses():
     view = await compare_replicas(Replicas(1, lambda node, _: {"t": (1, node.encode())}), "", 1)
     assert view.cure().startswith("No majority agrees, so choose the broker to keep")
+    assert MOVE_ASIDE.replace("this broker", "it") in view.cure()
+
+
+@pytest.mark.parametrize(
+    ("digests", "learners", "needs_third"),
+    [
+        ("abc", ["n3"], True),
+        ("aba", ["n3"], True),
+        ("aab", ["n3"], False),
+        ("abc", [], False),
+        ("abc", ["n2", "n3"], False),
+    ],
+)
+async def test_one_of_two_voters_is_refilled_only_beside_a_third(digests, learners, needs_third):
+    def state_at(node, index):
+        return {"t": (1, digests[NODES.index(node)].encode())}
+
+    view = await compare_replicas(Replicas(1, state_at, learners=learners), "", 1)
+    assert ("Before you stop a voter, add a third" in view.cure()) == needs_third
