@@ -64,3 +64,8 @@ def inconsistent(what: str) -> StorageError:
     No checksum reports such damage: a damaged page can hide a row, or show an older version of it.
     """
     return StorageError(f"{what}, so this broker's data is damaged: {START_OVER}")
+
+
+def is_divergence(error: BaseException) -> bool:
+    """Tell whether an error is the verdict that this broker's state differs from that of the majority."""
+    return MOVE_ASIDE in str(error)

@@ -17,6 +17,7 @@ from holdfast.cluster.configuration import Configuration
 from holdfast.errors import RemovedError
 from holdfast.rpc.node.bridge import EnginePort
 from holdfast.rpc.runtime.node import Engine
+from holdfast.storage.damage import is_divergence
 from holdfast.storage.port import Store
 
 logger = logging.getLogger("holdfast.rpc.engine_thread")
@@ -119,9 +120,11 @@ class EngineThread:
         except RemovedError as error:
             return error
         except Exception as error:
-            logger.exception(
-                "the engine has failed; please report this traceback unless it names a fault of the disk"
-            )
+            # A divergence is found long after its cause, so its traceback would explain nothing.
+            if not is_divergence(error):
+                logger.exception(
+                    "the engine has failed; please report this traceback unless it names a fault of the disk"
+                )
             return error
         if engine.failed is not None:
             return engine.failed

@@ -112,6 +112,7 @@ def test_recovery_and_promotion_warn_of_a_diverged_directory(tmp_path):
         eventually_sync(lambda: not voter.running and not standby.running)
         assert "move its data directory aside" in voter.log_tail()
         assert "restart it" not in voter.log_tail()
+        assert ["Traceback" in each.log_path.read_text() for each in (voter, standby)] == [False, False]
         status = shell("cluster", "status").stdout
         assert f"then refill {voter.node_id}." in status
         assert f"then refill {standby.node_id}." in status
