@@ -28,6 +28,7 @@ class Preview:
 
     Attributes:
         task: the task that the record holds. ``value`` then describes that task.
+        may_read: the visitor may open the record's page, as far as that is known.
     """
 
     key: bytes | None = None
@@ -35,6 +36,7 @@ class Preview:
     value: str = ""
     missing: str = ""
     task: TaskCall | None = None
+    may_read: bool = True
 
 
 async def read_previews(
@@ -50,7 +52,7 @@ async def read_previews(
         if topic not in allowed:
             allowed[topic] = await may(bus, "consume", f"topic:{topic}")
         if not allowed[topic]:
-            return Preview(missing=f"needs consume on {topic}")
+            return Preview(missing=f"needs consume on {topic}", may_read=False)
         record = await read_one(bus, topic, partition, offset)
         size += len(record.value)
         tenant = tenant_in(record.key, record.headers, fair_by)

@@ -98,6 +98,7 @@ async def test_only_a_reader_of_the_topic_sees_the_key_and_the_value_of_a_stuck_
                 for path in ("/groups/billing", *questions):
                     page = (await http.get(html.unescape(path))).raise_for_status().text
                     assert ["secret-key" in page, "secret-value" in page] == [identity == "admin"] * 2, path
+                    assert ('href="/topics/orders/0/0"' in page) == (identity == "admin"), path
                     assert "Discard" in page
 
 
@@ -117,9 +118,12 @@ async def test_a_viewer_sees_failures_and_can_change_nothing(tmp_path):
                 assert "secret-" not in (await http.get(path)).raise_for_status().text, path
             page = (await http.get("/groups/billing")).text
             assert ("orders[0]@0" in page, "secret-" in page) == (True, False)
+            for link in set(re.findall(r'<a [^>]*href="(/[^"#]*)', page)):
+                assert (await http.get(html.unescape(link))).is_success, link
             await cluster.allow("ada", "consume topic:*")
             page = (await http.get("/groups/billing")).text
             assert all(f"secret-{part}" in page for part in ("key", "value", "error"))
+            assert 'href="/topics/orders/0/0"' in page
             assert not any(offer in page for offer in OFFERS["/groups/billing"])
             assert (await http.post("/v1/groups/billing/receive", json={})).status_code == 403
 
@@ -145,6 +149,7 @@ async def test_records_whose_errors_are_hidden_can_be_retried_together_but_not_g
             (link,) = re.findall(r'href="(/groups/billing/errors/[^"]*)"', page)
             question = (await http.get(html.unescape(link))).text
             assert "Retry 2 records?" in question
+            assert 'href="/topics/orders/' not in question
             fields = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)', question)
             form = {name: html.unescape(value) for name, value in fields}
             for path in ("/groups/billing/errors/discard", "/groups/billing/errors/dead-letter"):
