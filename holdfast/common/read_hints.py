@@ -1,4 +1,4 @@
 """Names the one cause of missing read hints that has no cure on the broker's machine."""
 
-#: ``holdfast doctor`` looks for these words in the reports of brokers of any release, so they never change.
+#: A broker whose store gives this cause reports ``hints_unsupported`` in its status.
 OTHER_PLATFORM = "they need 64-bit little-endian Linux"

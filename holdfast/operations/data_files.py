@@ -1,7 +1,6 @@
 """Judges how the brokers read their data files, and how well they fill them."""
 
 from holdfast import Activity, ClusterHealth
-from holdfast.common.read_hints import OTHER_PLATFORM
 from holdfast.operations.findings import Finding
 from holdfast.text.shell import command
 from holdfast.text.sizes import human_bytes
@@ -19,15 +18,15 @@ def of_hints(health: ClusterHealth) -> tuple[list[Finding], list[Finding]]:
     Returns:
         The findings that a person can cure, and those that only another machine cures, which are notes.
     """
-    brokers: dict[str, list[str]] = {}
+    brokers: dict[tuple[str, bool], list[str]] = {}
     for broker in health.brokers:
-        if broker.info is not None and broker.info.hints_off:
-            brokers.setdefault(broker.info.hints_off, []).append(broker.node_id)
+        if (info := broker.info) is not None and info.hints_off:
+            brokers.setdefault((info.hints_off, info.hints_unsupported), []).append(broker.node_id)
     curable: list[Finding] = []
     lasting: list[Finding] = []
-    for advice, names in brokers.items():
+    for (advice, is_unsupported), names in brokers.items():
         title = f"Reads of old data may delay other calls on {', '.join(names)}"
-        (lasting if OTHER_PLATFORM in advice else curable).append(Finding("hints_off", "warn", title, advice))
+        (lasting if is_unsupported else curable).append(Finding("hints_off", "warn", title, advice))
     return curable, lasting
 
 

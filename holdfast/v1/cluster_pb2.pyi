@@ -26,7 +26,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self, wait_ms: _Optional[int] = ..., after_term: _Optional[int] = ...) -> None: ...
 
 class ClusterStatus(_message.Message):
-    __slots__ = ("cluster_id", "node_id", "version", "role", "leader_id", "leader_address", "term", "commit_index", "applied_index", "first_log_index", "last_log_index", "members", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining", "level", "highest_level", "level_blockers", "level_rises_at_us", "configuration_index", "history", "directory", "other_histories", "waits_for_founding", "removed", "zone", "needs_vacuum", "site", "active_site", "parent_histories", "fence", "unfenced", "refused_copies", "flush_seconds", "hints_off", "state_difference", "diverged")
+    __slots__ = ("cluster_id", "node_id", "version", "role", "leader_id", "leader_address", "term", "commit_index", "applied_index", "first_log_index", "last_log_index", "members", "uptime_seconds", "data_bytes", "quota_bytes", "accepting_writes", "joining", "level", "highest_level", "level_blockers", "level_rises_at_us", "configuration_index", "history", "directory", "other_histories", "waits_for_founding", "removed", "zone", "needs_vacuum", "site", "active_site", "parent_histories", "fence", "unfenced", "refused_copies", "flush_seconds", "hints_off", "hints_unsupported", "state_difference", "diverged")
     class RefusedCopiesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -71,6 +71,7 @@ class ClusterStatus(_message.Message):
     REFUSED_COPIES_FIELD_NUMBER: _ClassVar[int]
     FLUSH_SECONDS_FIELD_NUMBER: _ClassVar[int]
     HINTS_OFF_FIELD_NUMBER: _ClassVar[int]
+    HINTS_UNSUPPORTED_FIELD_NUMBER: _ClassVar[int]
     STATE_DIFFERENCE_FIELD_NUMBER: _ClassVar[int]
     DIVERGED_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
@@ -110,9 +111,10 @@ class ClusterStatus(_message.Message):
     refused_copies: _containers.ScalarMap[str, str]
     flush_seconds: float
     hints_off: str
+    hints_unsupported: bool
     state_difference: str
     diverged: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: bool = ..., joining: bool = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ..., other_histories: _Optional[_Iterable[str]] = ..., waits_for_founding: bool = ..., removed: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., needs_vacuum: bool = ..., site: _Optional[str] = ..., active_site: _Optional[str] = ..., parent_histories: _Optional[_Iterable[bytes]] = ..., fence: _Optional[str] = ..., unfenced: _Optional[_Iterable[str]] = ..., refused_copies: _Optional[_Mapping[str, str]] = ..., flush_seconds: _Optional[float] = ..., hints_off: _Optional[str] = ..., state_difference: _Optional[str] = ..., diverged: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: bool = ..., joining: bool = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ..., other_histories: _Optional[_Iterable[str]] = ..., waits_for_founding: bool = ..., removed: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., needs_vacuum: bool = ..., site: _Optional[str] = ..., active_site: _Optional[str] = ..., parent_histories: _Optional[_Iterable[bytes]] = ..., fence: _Optional[str] = ..., unfenced: _Optional[_Iterable[str]] = ..., refused_copies: _Optional[_Mapping[str, str]] = ..., flush_seconds: _Optional[float] = ..., hints_off: _Optional[str] = ..., hints_unsupported: bool = ..., state_difference: _Optional[str] = ..., diverged: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class LevelBlocker(_message.Message):
     __slots__ = ("node_id", "reason")

@@ -80,6 +80,7 @@ def to_cluster_info(status: cluster_pb2.ClusterStatus) -> ClusterInfo:
         configuration_index=status.configuration_index,
         flush_seconds=status.flush_seconds,
         hints_off=status.hints_off,
+        hints_unsupported=status.hints_unsupported,
         state_difference=status.state_difference,
         diverged=tuple(status.diverged),
         needs_vacuum=status.needs_vacuum,

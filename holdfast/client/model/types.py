@@ -598,6 +598,8 @@ class ClusterInfo:
     refused_copies: tuple[tuple[str, str], ...] = ()
     #: Why the broker reads cold data without hints, and how to turn them on. It is empty if hints are on.
     hints_off: str = ""
+    #: Hints are off because the broker's platform lacks them, so only another machine turns them on.
+    hints_unsupported: bool = False
     #: A difference between the brokers' states that concerns this broker, with the cure, or empty.
     state_difference: str = ""
     #: The brokers whose state a majority has contradicted. They serve no clients.

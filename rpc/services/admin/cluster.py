@@ -6,6 +6,7 @@ from dataclasses import asdict
 
 from holdfast.cluster.results import Role
 from holdfast.cluster.state.digest import read_digests
+from holdfast.common.read_hints import OTHER_PLATFORM
 from holdfast.rpc.access.policy import ADMINISTER, Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.caller import at_callers_port
@@ -83,6 +84,7 @@ def status_of(node: Node) -> cluster_pb2.ClusterStatus:
         quota_bytes=usage.quota,
         accepting_writes=status.accepting_writes and status.has_room,
         hints_off=node.store.hints_off,
+        hints_unsupported=OTHER_PLATFORM in node.store.hints_off,
         state_difference=status.state_difference,
         diverged=status.diverged,
         flush_seconds=status.disk.flush_s,

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from holdfast.operations.data_files import of_hints
 from holdfast.storage.hints import support
 
 from .scene import Scene
@@ -22,3 +23,12 @@ async def test_a_healthy_broker_on_another_platform_passes(
     (note,) = json.loads(capsys.readouterr().out)["notes"]
     assert (note["kind"], note["level"]) == ("hints_off", "note")
     assert "little-endian Linux" in note["advice"]
+
+
+def test_the_wording_of_another_release_makes_no_difference():
+    brokers = [
+        Mock(node_id=name, info=Mock(hints_off="In other words.", hints_unsupported=name == "n2"))
+        for name in ("n1", "n2")
+    ]
+    (curable,), (lasting,) = of_hints(Mock(brokers=brokers))
+    assert (curable.title[-2:], lasting.title[-2:]) == ("n1", "n2")
