@@ -510,6 +510,7 @@ class Broker:
             max_open_files=self.open_files.limit,
             subscriptions=services[SubscribeService].sessions,
             status_waiting=len(node.leader_waits),
+            silences_used=node.groups.silences_used(),
             spent_turns=node.pacer.spent_turns,
             stalls=0 if self._watchdog is None else self._watchdog.stalls,
             loop_lag_s=node.loop_lag.seconds,

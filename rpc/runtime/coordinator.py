@@ -84,6 +84,11 @@ class Coordinator:
         host = self.current
         return {} if host is None else host.live.workloads()
 
+    def silences_used(self) -> float:
+        """Return the used share of the leader's memory of silent members. Safe to call from any thread."""
+        host = self.current
+        return 0.0 if host is None else host.live.silences.used
+
     def live_group(self, name: str) -> LiveGroup | None:
         """Return the leader's copy of a group, if it has one. Safe to call from any thread."""
         host = self.current

@@ -151,6 +151,7 @@ class BrokerGauges:
     votes: bool = True
     subscriptions: int = 0
     status_waiting: int = 0
+    silences_used: float = 0.0
     spent_turns: int = 0
     stalls: int = 0
     loop_lag_s: float = 0.0
@@ -345,6 +346,12 @@ GAUGES = (
         "{call}",
         "Status calls that wait for the next election. On a follower, one for each idle client is normal",
         lambda g: g.status_waiting,
+    ),
+    _one(
+        "holdfast.silences.used",
+        "{share}",
+        "Used share of the leader's memory of silent members. From 1 on, a wait for a pause can miss one",
+        lambda g: g.silences_used,
     ),
     _one(
         "holdfast.publish.room",

@@ -53,6 +53,11 @@ class Silences:
         self._size = 0
 
     @property
+    def used(self) -> float:
+        """Return the used share of the bound on members and records. Any thread may call this."""
+        return self._size / _MOST
+
+    @property
     def groups(self) -> set[str]:
         """Return the names of the groups that may have silent members."""
         return set(self._of_groups)
