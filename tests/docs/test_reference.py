@@ -4,17 +4,21 @@ import inspect
 import json
 import re
 from pathlib import Path
+from typing import get_args
 
 import pytest
 import typer.main
 
 import holdfast
 from holdfast.cli.app import app
+from holdfast.cli.framework.addressing import resolve
+from holdfast.cli.run import command_tree
+from holdfast.client.model.group_diagnosis import Bottleneck
 from holdfast.inbox import SqliteInbox
 from holdfast.rpc.settings import load
 from holdfast.testing import embedded_broker
 from scripts import reference
-from scripts.reference import markdown, subjects
+from scripts.reference import elsewhere, markdown, subjects
 
 
 @pytest.mark.parametrize("name", reference.PAGES)
@@ -54,11 +58,11 @@ def test_the_everyday_calls_and_options_come_first():
 
 def test_a_repeated_method_links_to_its_description():
     page = (reference.FOLDER / "python/consuming.md").read_text(encoding="utf-8")
-    assert "### Membership.nack\n" in page
+    assert "### Membership.ack\n" in page
     for name in ("Subscription", "SyncMembership"):
         entry = page.partition(f"\n## {name}\n")[2].partition("\n## ")[0]
-        assert re.search(r"\(#membership\).*`nack`", entry)
-        assert f"### {name}.nack" not in entry
+        assert re.search(r"\(#membership\).*`ack`", entry)
+        assert f"### {name}.ack\n" not in entry
 
 
 def test_a_repeated_option_refers_to_the_command_that_describes_it():
@@ -69,6 +73,36 @@ def test_a_repeated_option_refers_to_the_command_that_describes_it():
     assert re.search(
         r"\(settings.md#topics\): `--partitions` or `-p`, .*`--retention`", by_name["topic create"]
     )
+
+
+def test_a_section_names_the_usual_options_that_its_command_lacks():
+    sections = (reference.FOLDER / "commands.md").read_text(encoding="utf-8").split("\n## holdfast ")
+    usual = set(re.findall(r"--\w+", re.search(r"Every command takes .*", sections[0])[0]))
+    assert {"--endpoint", "--json"} <= usual
+    for section in sections[1:]:
+        command, _ = resolve(command_tree(), section.partition("\n")[0].split())
+        lacking = re.findall(r"--\w+", section.partition("\nDoes not take: ")[2])
+        assert set(lacking) == usual - {
+            name for each in command.params if not each.hidden for name in each.opts
+        }, section
+
+
+def test_the_linked_table_has_every_bottleneck():
+    table = (reference.FOLDER / "workers.md").read_text(encoding="utf-8").partition("## Bottlenecks")[2]
+    first_cells = "".join(re.findall(r"(?m)^\|[^|]*", table))
+    assert [name for name in get_args(Bottleneck) if f"`{name}`" not in first_cells] == []
+
+
+def test_a_link_for_a_renamed_argument_is_named():
+    with pytest.raises(LookupError, match="connect does not describe 'context'"):
+        elsewhere.link_items("connect", "Arguments:\n\n* `profile`: the name of a profile.")
+
+
+def test_an_error_keeps_a_description_that_says_more_than_its_name():
+    text = "Raises:\n\n* `UnknownTopicError`: a named topic does not exist; nothing was erased."
+    assert elsewhere.name_plain_errors(text) == text
+    plain = "Raises:\n\n* `UnknownTopicError`: the topic does not exist."
+    assert elsewhere.name_plain_errors(plain) == "Raises `UnknownTopicError`."
 
 
 def test_a_module_without_a_subject_is_named():
