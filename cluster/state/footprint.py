@@ -11,6 +11,7 @@ import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
+from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
@@ -147,8 +148,10 @@ class Footprint:
         if len(self._names) >= _FEW:
             yield Table.DELAYED_NAMES, [delayed.name_key(*name) for name in self._names]
             yield Table.DELAYED, delayed.record_keys(r, self._names)
+        if runs := [run for op in self._others for run in _removed_runs(r, op)]:
+            yield from _rows_of_runs(r, runs)
         for op in self._others:
-            yield from _removed_batches(r, op)
+            yield from _rewritten_batches(op)
             if op.HasField("expire_marks") and (position := cursors.shortening(r)) is not None:
                 shortened = islice(idempotency.keys_from(r, *position), _STEP_ROWS)
                 yield Table.MARK_AGES, idempotency.age_keys(r, shortened)
@@ -177,39 +180,49 @@ def _searching_definition(r: Reader, group: str) -> Definition | None:
     return definition
 
 
-def _removed_batches(r: Reader, op: log_pb2.Op) -> _Rows:
-    """Name the rows of the batches that an operation deletes, archives or rewrites."""
+class _Run(NamedTuple):
+    """Names at most ``batches`` batches of a partition, from the offset ``start`` to the offset ``end``."""
+
+    topic_id: int
+    partition: int
+    start: int
+    end: int
+    batches: int
+
+
+def _removed_runs(r: Reader, op: log_pb2.Op) -> Iterator[_Run]:
+    """Name the batches that an operation deletes or archives."""
     if op.HasField("trim"):
-        yield from _oldest(r, op.trim.topic_id, op.trim.partition, _STEP_ROWS, op.trim.before_offset)
+        trim = op.trim
+        if (state := partitions.read_state(r, trim.topic_id, trim.partition)) is not None:
+            yield _Run(trim.topic_id, trim.partition, state.start_offset, trim.before_offset, _STEP_ROWS)
     elif op.HasField("delete_topic") and (topic := topics.find(r, op.delete_topic.name)) is not None:
         left = _STEP_ROWS
         for _, partition, state in partitions.scan_states(r, topic.id):
             if left > 0 and (records := state.next_offset - state.start_offset):
-                yield from _oldest(r, topic.id, partition, _STEP_ROWS, state.next_offset)
+                yield _Run(topic.id, partition, state.start_offset, state.next_offset, _STEP_ROWS)
                 left -= max(records, _ONE_IN)
     for each in op.store_chunks.chunks:
         chunk = archive.decode_chunk(each.row)
-        yield from _run(
-            r, chunk.topic_id, chunk.partition, chunk.base_offset, chunk.next_offset, chunk.batches
-        )
+        yield _Run(chunk.topic_id, chunk.partition, chunk.base_offset, chunk.next_offset, chunk.batches)
+
+
+def _rows_of_runs(r: Reader, runs: list[_Run]) -> _Rows:
+    """Name the rows of all runs together, so that a load reads them side by side."""
+    yield Table.INDEX, [partitions.key_at(run.topic_id, run.partition, run.start) for run in runs]
+    # The previous step has usually left the first rows in memory, so the check asks about later ones too.
+    ends = [(run.topic_id, run.partition, min(run.start + run.batches, run.end)) for run in runs]
+    yield Table.INDEX, [partitions.key_at(*end) for end in ends]
+    yield from _references(row for run in runs for row in partitions.batches_below(r, *run))
+
+
+def _rewritten_batches(op: log_pb2.Op) -> _Rows:
     rewrite = op.rewrite if op.HasField("rewrite") else op.erase_step.rewrite
     if batches := [batch for partition in rewrite.partitions for batch in partition.batches]:
         yield Table.INDEX, [batch.old_key for batch in batches]
         yield from _references(
             filter(None, (partitions.decode_row(it.old_key, it.old_row) for it in batches))
         )
-
-
-def _oldest(r: Reader, topic_id: int, partition: int, batches: int, end: int) -> _Rows:
-    if (state := partitions.read_state(r, topic_id, partition)) is not None:
-        yield from _run(r, topic_id, partition, state.start_offset, end, batches)
-
-
-def _run(r: Reader, topic_id: int, partition: int, start: int, end: int, batches: int) -> _Rows:
-    # The previous step has usually left the first row in memory, so the check asks about a later one too.
-    for offset in (start, min(start + batches, end)):
-        yield Table.INDEX, [partitions.key_at(topic_id, partition, offset)]
-    yield from _references(partitions.batches_below(r, topic_id, partition, start, end, batches))
 
 
 def _references(rows: Iterable[IndexRow]) -> _Rows:

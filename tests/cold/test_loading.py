@@ -7,11 +7,14 @@ import threading
 from msgspec.structs import replace
 
 from holdfast.cluster.archive.planning import ObjectDraft, Sizes
+from holdfast.cluster.state import footprint
 from holdfast.cluster.state.footprint import Footprint
 from holdfast.rpc.runtime import loading
 from holdfast.storage import topics
 from holdfast.storage.cold import ColdRead, Need
 from holdfast.storage.memory_store import MemoryStore
+from holdfast.storage.port import Table
+from holdfast.v1 import log_pb2
 from tests.cold.cold_files import counted
 from tests.support import replica_kit as kit
 
@@ -36,6 +39,20 @@ def test_the_archive_loads_the_batches_of_a_chunk_together(stores):
         rows = ObjectDraft(reader, topic, 2 * kit.T0, Sizes()).next_chunk(reader)
     assert [bytes(200) in row.data for row in rows] == [True] * count
     assert 0 < used.faults + store.waits.reads < count / 6
+
+
+def test_an_entry_loads_the_rows_of_all_its_partitions_together(monkeypatch):
+    replica, loads = kit.Replica(), []
+    topic_id = replica.topic("wide", 100)
+    for partition in range(100):
+        replica.do(kit.append(topic_id, [(partition, 1)]))
+    monkeypatch.setattr(footprint, "load_all", lambda r, table, places: loads.append((table, len(places))))
+    trims = [
+        log_pb2.Op(trim={"topic_id": topic_id, "partition": at, "before_offset": 1}) for at in range(100)
+    ]
+    reader = replica.store.writer()
+    Footprint(reader, [op.SerializeToString() for op in trims], kit.T0).load(reader)
+    assert loads == [(table, 100) for table in (Table.INDEX, Table.INDEX, Table.REFS, Table.WASTE)]
 
 
 async def test_a_publish_with_cold_keys_does_not_queue_behind_the_loads_of_readers(monkeypatch):
