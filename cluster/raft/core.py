@@ -36,6 +36,7 @@ from holdfast.cluster.raft.adapter import (
 )
 from holdfast.cluster.raft.agreement import Agreement
 from holdfast.cluster.raft.applying import Applying
+from holdfast.cluster.raft.cold_tail import ColdTail
 from holdfast.cluster.raft.cures import Cures
 from holdfast.cluster.raft.disk_reads import DiskReads
 from holdfast.cluster.raft.election import PreVote
@@ -143,6 +144,7 @@ class RaftCore(Following, Leading, Voting, Applying):
             self, roster, self.departures, self.repair, self.agreement, self.snapshots, self.trimming
         )
         self.lag_meter = LagMeter(self, roster)
+        self.cold_tail = ColdTail(self, roster)
         self.pre_vote = PreVote(settings, rng)
         #: The result of the engine's last check of free space; see ``RaftState``.
         self.no_room = False
@@ -385,6 +387,7 @@ class RaftCore(Following, Leading, Voting, Applying):
             self.snapshots.stop_receiving()
         self.rejoin.tick(self.clock.monotonic())
         self.repair.tick(self.clock.monotonic())
+        self.cold_tail.tick()
         self._stock_tick(0.0)
         if self.divergence:
             if self.leading:

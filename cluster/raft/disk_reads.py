@@ -13,6 +13,7 @@ from holdfast.cluster.commands import entry_heads, entry_time_us
 from holdfast.cluster.state.footprint import Footprint, may_scatter
 from holdfast.errors import StorageError
 from holdfast.storage import journal
+from holdfast.storage.loading import load_all
 from holdfast.storage.port import FOR_DELETION, WHOLE, Reader, Store, Table
 
 _T = TypeVar("_T")
@@ -24,7 +25,7 @@ _DELETIONS = 256
 
 
 class DiskReads:
-    """Runs at most one load for applying, one for trimming, one for deleting, and one for each follower.
+    """Runs at most one load each for applying, trimming, deleting and truncating, and one for each follower.
 
     Args:
         threads: run the loads. With None, the engine's thread runs them at once.
@@ -100,6 +101,14 @@ class DiskReads:
         if (loading := self._reading.get(None)) is not None and base < loading[0] < target:
             target = loading[0]
         return target if self.may_read(None, target, 1) else base
+
+    def load_tail(self, first: int, last: int) -> Future[None] | None:
+        """Have the entries from ``first`` to ``last`` loaded for their deletion, if any of them is cold."""
+        writer = self._store.writer()
+        places = [(journal.row_key(index), 0, FOR_DELETION) for index in range(first, last + 1)]
+        if self._threads is None or all(writer.is_cached(Table.JOURNAL, *place) for place in places):
+            return None
+        return self._load(lambda r: load_all(r, Table.JOURNAL, places))
 
     def delete_dropped(self) -> None:
         """Delete the dropped entries that were loaded, and have the next ones loaded."""

@@ -51,9 +51,11 @@ class Following(RaftParts):
             # A standby stores its commit index even when idle. If the standby is promoted, only cuts up to
             # the stored index stay valid.
             journal.flush_commit_index()
-        verdict = examine(
-            append, messages.entries_of(append, commands), journal, self._SyncObj__raftCommitIndex, self.cures
-        )
+        entries, commit_index = messages.entries_of(append, commands), self._SyncObj__raftCommitIndex
+        verdict = examine(append, entries, journal, commit_index, self.cures)
+        if verdict.truncate_from and self.cold_tail.puts_off(verdict.truncate_from, frame.term):
+            matching = entries[: verdict.truncate_from - 1 - append.prev_index]
+            verdict = examine(append, matching, journal, commit_index, self.cures)
         no_room = False
         if verdict.entries and verdict.success:
             size = ENTRY_OVERHEAD + sum(len(command.data) for command, _, _ in verdict.entries)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from holdfast.cluster.raft.agreement import Agreement
+from holdfast.cluster.raft.cold_tail import ColdTail
 from holdfast.cluster.raft.election import PreVote
 from holdfast.cluster.raft.lag_meter import LagMeter
 from holdfast.cluster.raft.membership.automatic_changes import AutomaticChanges
@@ -50,6 +51,7 @@ class RaftParts(RaftState):
     trimming: Trimming
     shipper: Shipper
     lag_meter: LagMeter
+    cold_tail: ColdTail
     pre_vote: PreVote
 
     @property
