@@ -278,22 +278,15 @@ def lacks_batch(r: Reader, key: bytes) -> bool:
     return index_at(views.waiting_outline(r), topic_id, partition, base) is None
 
 
-def index_scan(
-    r: Reader, topic_id: int, partition: int, from_offset: int, *, needed_below: int | None = None
-) -> Iterator[IndexRow]:
+def index_scan(r: Reader, topic_id: int, partition: int, from_offset: int) -> Iterator[IndexRow]:
     """Yield the index rows in order, beginning with the batch that holds ``from_offset``.
 
     If the offset lies before the partition's start, begin with the first batch.
-
-    Args:
-        needed_below: the caller needs no later offset, so no scan begins if the first batch reaches this one.
     """
-    first = index_at(r, topic_id, partition, from_offset)
-    if first is not None and needed_below is not None and first.next_offset >= needed_below:
+    # Many callers need only the first row, so the scan begins behind it.
+    if (first := index_at(r, topic_id, partition, from_offset)) is not None:
         yield first
-        return
-    start = max(from_offset, 0) if first is None else first.base_offset
-    yield from rows_from(r, topic_id, partition, start)
+    yield from rows_from(r, topic_id, partition, max(from_offset, 0) if first is None else first.next_offset)
 
 
 def rows_from(r: Reader, topic_id: int, partition: int, base_offset: int) -> Iterator[IndexRow]:

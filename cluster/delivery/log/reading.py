@@ -56,10 +56,9 @@ class Step:
     @property
     def ends_in_long_run(self) -> bool:
         """Tell whether many batches that can be joined probably follow."""
-        # A step on cold data is too short for a long run, so it is enough that one join has filled it.
-        is_one_join = len(self.slices) == 1 and self.slices[0].joined and not self.slices[0].row.removed
-        if is_one_join and self.end_offset - self.next_offset >= LONG_RUN:
-            return True
+        # A step on cold data is too short for a long run, so any join counts while many records remain.
+        if self.end_offset - self.next_offset >= LONG_RUN:
+            return any(item.joined and not item.row.removed for item in self.slices)
         return any(item.is_long_run for item in self.slices)
 
 
@@ -107,13 +106,11 @@ def read_step(
     if offset >= limit or offset < state.start_offset:
         return step
     expected, reader = offset, fetching_within(reader, window)
-    rows = partitions.index_scan(reader, ref.topic_id, ref.partition, offset, needed_below=limit)
-    while expected < limit and (row := _next_row(rows, step)) is not None:
+    rows = partitions.index_scan(reader, ref.topic_id, ref.partition, offset)
+    while expected < limit and step.rows < max_rows and (row := _next_row(rows, step)) is not None:
         if row.base_offset > expected:
             break  # The index has a gap, which the code below reports.
         expected = row.next_offset
-        if step.rows >= max_rows:
-            return step
         step.rows += 1
         if window is not None and not may_lie_in(window, row):
             # Only a window of append times can end here, because only append times rise with the offset.
