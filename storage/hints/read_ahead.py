@@ -81,15 +81,18 @@ class ReadAhead:
     def _count_readable(self, places: list[Place]) -> int:
         """Count the first batches that are cached, and wait for at most one batch's first page to learn that.
 
-        The kernel is asked about a sample. A touch of each entry then finds a cold one that the sample has
-        missed, before LMDB reads all pages of that entry. A touch costs a tenth of a question.
+        The kernel is asked about a sample. A touch of each small batch then finds a cold entry that the
+        sample has missed, before LMDB reads all pages of that entry. A touch costs a tenth of a question.
         """
         watch, locator = self._environment.faults, self._locator()
         cached = small_batches.count_likely_cached(locator, places)
         touch, count_faults, begun = self._cursor(self._dbs[_JOURNAL]).set_key, watch.count, watch.begun
         faults = count_faults()
         for at, place in enumerate(islice(places, cached)):
-            touch(key := place[0])
+            key, start, length = place
+            if start + length > small_batches.SMALL_ENTRY:
+                continue  # This batch was located, and may not need its entry's first page.
+            touch(key)
             has_waited = count_faults() != faults
             if (has_waited or key in begun) and not locator.count_cached(_JOURNAL, [place]):
                 if has_waited:

@@ -14,7 +14,7 @@ from holdfast.storage.hints.ranges import LOAD_BYTES
 from holdfast.storage.port import Place, Table
 
 #: A batch that ends behind this many bytes of its entry is always located.
-_SMALL_ENTRY = 8 << 10
+SMALL_ENTRY = 8 << 10
 #: A question lets one batch answer for this many. After a "no", it asks about eight times as many of them.
 _STRIDE = 64
 #: A load takes this many batches in each round, and waits for one round before it begins the next.
@@ -60,7 +60,7 @@ def load(locator: Locator, places: Iterator[Place]) -> int:
 
 
 def _are_small(places: list[Place]) -> bool:
-    return all(0 < length <= _SMALL_ENTRY - start for _, start, length in places)
+    return all(0 < length <= SMALL_ENTRY - start for _, start, length in places)
 
 
 def _shortly_before(low: bytes, high: bytes) -> bytes:

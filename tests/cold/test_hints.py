@@ -163,6 +163,17 @@ def test_a_load_of_many_scattered_records_reads_little_for_each(stores, sizes, m
     assert used.faults == 0
 
 
+def test_loaded_records_within_large_entries_are_read_without_the_first_pages_of_those(stores):
+    store, indexes = filled(stores, [LARGE] * 40)
+    places = [(journal.row_key(index), 150_000, 200) for index in indexes]
+    with store.read() as reader:
+        assert not reader.is_cached(JOURNAL, *places[-1])
+        load_all(reader, JOURNAL, places)
+        with counted() as used:
+            assert len(slices_at(reader, places)) == 40
+    assert used.faults == 0
+
+
 def test_a_cold_large_entry_among_cached_small_ones_costs_one_page_however_many_readers_come(stores):
     # The first entry takes the start of the file, which the kernel reads ahead when LMDB opens it.
     store, indexes = filled(stores, [1_000_000, *[300] * 20] * 2, level=9)
