@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
+from time import perf_counter
 from typing import Any, Protocol
 
 import lmdb
@@ -22,6 +23,8 @@ _WITH_RECORDS = frozenset((Table.JOURNAL, Table.DELAYED))
 _FIRST_ROWS = 32
 #: A scan checks for cold data after this many rows. After a miss, it looks up to ``_MOST_ROWS`` ahead.
 _UNCHECKED_ROWS, _MOST_ROWS = 256, 8_192
+#: No disk answers sooner, so a quicker touch needs no count of faults, which costs as much as the touch.
+_QUICKEST_READ_S = 10e-6
 _JOURNAL, _INDEX = Table.JOURNAL, Table.INDEX
 
 
@@ -92,8 +95,9 @@ class ReadAhead:
             key, start, length = place
             if start + length > small_batches.SMALL_ENTRY:
                 continue  # This batch was located, and may not need its entry's first page.
+            began = perf_counter()
             touch(key)
-            has_waited = count_faults() != faults
+            has_waited = perf_counter() - began > _QUICKEST_READ_S and count_faults() != faults
             if (has_waited or key in begun) and not locator.count_cached(_JOURNAL, [place]):
                 if has_waited:
                     begun.append(key)
