@@ -79,12 +79,12 @@ def test_a_section_names_the_usual_options_that_its_command_lacks():
     sections = (reference.FOLDER / "commands.md").read_text(encoding="utf-8").split("\n## holdfast ")
     usual = set(re.findall(r"--\w+", re.search(r"Every command takes .*", sections[0])[0]))
     assert {"--endpoint", "--json"} <= usual
+    tree = command_tree()
     for section in sections[1:]:
-        command, _ = resolve(command_tree(), section.partition("\n")[0].split())
+        command, _ = resolve(tree, section.partition("\n")[0].split())
         lacking = re.findall(r"--\w+", section.partition("\nDoes not take: ")[2])
-        assert set(lacking) == usual - {
-            name for each in command.params if not each.hidden for name in each.opts
-        }, section
+        taken = {name for each in command.params if not each.hidden for name in each.opts}
+        assert set(lacking) == usual - taken, section
 
 
 def test_the_linked_table_has_every_bottleneck():
