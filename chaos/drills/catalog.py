@@ -38,6 +38,7 @@ ORDER = (
     "reconnect-storm",
     "many-clients",
     "fleet",
+    "fleet-upgrade",
     "wiped-node",
     "two-disks-lost",
     "delivery",

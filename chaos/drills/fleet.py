@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -102,13 +102,8 @@ class FleetDrill(Drill):
     limit_seconds = None
 
     def __init__(self) -> None:
-        number, usual = partial(read_number, os.environ), Shape()
-        self._shape = Shape(
-            topics=number("DRILL_TOPICS", usual.topics, 2),
-            groups=number("DRILL_GROUPS", usual.groups, 2),
-            members=number("DRILL_MEMBERS", usual.members, 2),
-            publishers=number("DRILL_PUBLISHERS", usual.publishers, 1),
-        )
+        number = partial(read_number, os.environ)
+        self._shape = read_shape()
         self._rate = number("DRILL_RATE", 0, 0)
         self._iops, self._keys = number("DRILL_IOPS", 0, 0), number("DRILL_KEYS", 0, 0)
         self._steps = read_steps(os.environ, STEPS)
@@ -143,7 +138,12 @@ class FleetDrill(Drill):
         endpoints, seed = list(target.endpoints.values()), scene.load.seed
         clock = ProcessorClock([*map(target.pid, target.nodes), *(each.pid for each in volumes)])
         async with running_fleet(
-            shape, endpoints, scene.directory, seed=seed, release=self._clients_of, has_keys=bool(self._keys)
+            shape,
+            endpoints,
+            scene.directory,
+            seed=seed,
+            releases=[self._clients_of],
+            has_keys=bool(self._keys),
         ) as fleet:
             scene.say(f"the fleet runs: {shape}")
             scene.facts["rate"] = rate = self._rate or round(await _measure_capacity(scene, fleet) / 2)
@@ -189,12 +189,7 @@ class FleetDrill(Drill):
     def _report(self, scene: Scene, ledger: Ledger) -> None:
         """Add the verdict, the figures and the plots to the scene."""
         zero = time.monotonic() - scene.now()
-        kinds: Counter[str] = Counter()
-        for found in judge(ledger):
-            kinds[found.promise] += 1
-            if kinds[found.promise] <= _EXAMPLES:
-                at = found.at - zero
-                scene.violations.append(Violation(found.promise, f"at {at:.2f} s, {found.detail}", at))
+        kinds = add_examples(scene, judge(ledger))
         # A fault that meets no running job cannot show that jobs survive it.
         jobs = [ledger.jobs_running(fault.at + zero) for fault, _ in scene.load.faults]
         scene.require(all(jobs), "jobs-are-running", f"the faults met these numbers of running jobs: {jobs}")
@@ -214,6 +209,29 @@ class FleetDrill(Drill):
         lags = sorted((lag.at - zero, lag.seconds) for lag in ledger.lags)
         scene.curves.append(Curve("from an event's due time to its first call, s", {"delay": delays}))
         scene.curves.append(Curve("lag of the clients' event loops, s", {"lag": lags}, bound=LAG_SECONDS))
+
+
+def read_shape(fewest_publishers: int = 1) -> Shape:
+    """Return the size of the fleet that the environment asks for."""
+    number, usual = partial(read_number, os.environ), Shape()
+    return Shape(
+        topics=number("DRILL_TOPICS", usual.topics, 2),
+        groups=number("DRILL_GROUPS", usual.groups, 2),
+        members=number("DRILL_MEMBERS", usual.members, 2),
+        publishers=number("DRILL_PUBLISHERS", usual.publishers, fewest_publishers),
+    )
+
+
+def add_examples(scene: Scene, violations: Iterable[Violation]) -> Counter[str]:
+    """Add the first violations of each kind to the scene, in the scene's time, and count all of them."""
+    zero = time.monotonic() - scene.now()
+    kinds: Counter[str] = Counter()
+    for found in violations:
+        kinds[found.promise] += 1
+        if kinds[found.promise] <= _EXAMPLES:
+            at = found.at - zero
+            scene.violations.append(Violation(found.promise, f"at {at:.2f} s, {found.detail}", at))
+    return kinds
 
 
 async def _measure_capacity(scene: Scene, fleet: Fleet) -> float:

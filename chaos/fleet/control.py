@@ -147,7 +147,7 @@ async def running_fleet(
     *,
     seed: int = 0,
     clients: str = "holdfast.chaos.fleet.on_holdfast",
-    release: Path | None = None,
+    releases: Sequence[Path | None] = (None,),
     has_keys: bool = False,
 ) -> AsyncIterator[Fleet]:
     """Run a fleet on existing topics, and kill its processes when the block ends.
@@ -155,12 +155,13 @@ async def running_fleet(
     Args:
         directory: gets the outboxes, and the clients' log.
         clients: the module that implements the workers and publishers.
-        release: the tree of a release whose client they use, instead of this checkout's.
+        releases: the trees whose clients they use, or None for this checkout. Workers and publishers take
+            the releases in turn, by their numbers.
         has_keys: see ``Plan``.
     """
     count = max(math.ceil(shape.members / _MEMBERS_OF_PROCESS), (os.cpu_count() or 1) // 2)
+    count += -count % len(releases)
     command = [sys.executable, "-P", str(Path(__file__).with_name("launcher.py")), clients]
-    environment = os.environ | (released.environment(release) if release else {})
     log, keeper = directory / "fleet.log", Keeper()
     processes: list[Process] = []
     listeners: list[asyncio.Task[None]] = []
@@ -168,13 +169,14 @@ async def running_fleet(
         with log.open("ab") as errors:
             for number in range(count):
                 plan = Plan(shape, list(endpoints), str(directory), seed, number, count, has_keys)
+                release = releases[number % len(releases)]
                 process = await asyncio.create_subprocess_exec(
                     *command,
                     msgspec.json.encode(plan),
                     stdin=PIPE,
                     stdout=PIPE,
                     stderr=errors,
-                    env=environment,
+                    env=os.environ | (released.environment(release) if release else {}),
                     limit=64 << 20,
                     start_new_session=True,
                 )

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+import math
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import pairwise
 
 from holdfast.chaos.checker.history import Violation
@@ -21,6 +22,21 @@ def judge(ledger: Ledger) -> list[Violation]:
     return [*_starved(ledger), *_failed(ledger), *_lost(ledger), *_reordered(ledger), *_repeated(ledger)]
 
 
+def judge_upgrade(ledger: Ledger, stored: Iterable[Event], upgraded_at: float) -> list[Violation]:
+    """Return all violations of a run that began on the brokers of an earlier release.
+
+    Args:
+        stored: the records of the fleet's topics at the end.
+        upgraded_at: when the last old broker stopped. A call that began earlier may be repeated, because
+            a new leader of release 1.1 expels healthy members.
+    """
+    failed, repeated = list(_failed(ledger)), list(_repeated(ledger, upgraded_at))
+    # Starved clients can time out and repeat calls. If they did neither, their lag does not spoil the run.
+    starved = _starved(ledger) if failed else _starved(ledger, upgraded_at) if repeated else ()
+    records = _not_stored_once(ledger, Counter(stored))
+    return [*starved, *failed, *_lost(ledger), *_reordered(ledger), *repeated, *records]
+
+
 def judge_elections(step: str, needed: int, terms: Collection[int]) -> list[Violation]:
     """Return a violation if more leaders were elected during a step than its fault explains.
 
@@ -31,8 +47,8 @@ def judge_elections(step: str, needed: int, terms: Collection[int]) -> list[Viol
     return [Violation("needless-election", detail)] if len(terms) > needed else []
 
 
-def _starved(ledger: Ledger) -> Iterator[Violation]:
-    worst = max(ledger.lags, key=lambda lag: lag.seconds, default=None)
+def _starved(ledger: Ledger, since: float = -math.inf) -> Iterator[Violation]:
+    worst = max((lag for lag in ledger.lags if lag.at >= since), key=lambda lag: lag.seconds, default=None)
     if worst is not None and worst.seconds >= LAG_SECONDS:
         detail = (
             f"an event loop of the clients was {worst.seconds:.1f} s late, so this run does not count; "
@@ -50,6 +66,15 @@ def _lost(ledger: Ledger) -> Iterator[Violation]:
     """Report each accepted event that a group of its topic has not finished."""
     for group, event in sorted(ledger.unhandled, key=lambda each: each[1].due):
         yield Violation("lost-event", f"{group} never finished {_name(event)}", event.due)
+
+
+def _not_stored_once(ledger: Ledger, copies: Counter[Event]) -> Iterator[Violation]:
+    for event in ledger.events:
+        if not copies[event]:
+            yield Violation("missing-record", f"no record holds {_name(event)}", event.due)
+    for event, count in copies.items():
+        if count > 1:
+            yield Violation("doubled-record", f"{count} records hold {_name(event)}", event.due)
 
 
 def _reordered(ledger: Ledger) -> Iterator[Violation]:
@@ -91,8 +116,10 @@ def _may_repeat(earlier: Call, later: Call, deadlines: Mapping[str, float]) -> b
     return deadline is not None and deadline - _ROUNDING_SECONDS <= min(earlier.ended, later.began)
 
 
-def _repeated(ledger: Ledger) -> Iterator[Violation]:
+def _repeated(ledger: Ledger, since: float = -math.inf) -> Iterator[Violation]:
     for earlier, later in repeats(ledger):
+        if earlier.began < since:
+            continue
         gap = later.began - earlier.ended
         state = "still ran" if gap < 0 else f"was {earlier.outcome} {gap:.2f} s before"
         detail = (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from holdfast.chaos.fleet.judge import judge, judge_elections
+from holdfast.chaos.fleet.judge import judge, judge_elections, judge_upgrade
 from holdfast.chaos.fleet.ledger import Ledger
 from holdfast.chaos.fleet.messages import Call, Event, Failure, Lag, Stopping
 from holdfast.chaos.fleet.shape import Shape
@@ -118,3 +118,42 @@ def test_a_delay_lasts_from_the_due_time_to_the_first_call_and_jobs_have_none():
     assert sorted(seconds for _, seconds in ledger.delays()) == pytest.approx([0.9, 0.9, 2.0])
     assert ledger.delays(since=0.2) == []
     assert (ledger.jobs_running(10), ledger.jobs_running(14)) == (1, 0)
+
+
+def broken_upgrade(calls, stored, *notes, upgraded_at=10):
+    return [each.promise for each in judge_upgrade(ledger_of(calls, *notes), stored, upgraded_at)]
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected"),
+    [
+        ([FIRST, SECOND], []),
+        ([SECOND], ["missing-record"]),
+        ([FIRST, SECOND, FIRST], ["doubled-record"]),
+        ([SECOND, SECOND], ["missing-record", "doubled-record"]),
+    ],
+)
+def test_after_an_upgrade_each_event_is_stored_once(stored, expected):
+    assert broken_upgrade([call(FIRST, 1, 2), call(SECOND, 3, 4)], stored) == expected
+
+
+@pytest.mark.parametrize(("began", "expected"), [(9.9, []), (10, ["repeated-call"])])
+def test_an_upgrade_may_repeat_only_a_call_that_began_under_an_old_broker(began, expected):
+    assert broken_upgrade([call(FIRST, began, 11), call(FIRST, 12, 13)], [FIRST]) == expected
+
+
+def test_old_brokers_excuse_no_other_violation():
+    calls = [call(SECOND, 1, 2), call(FIRST, 3, 4), call(OTHER, 5, 6, "failed")]
+    found = broken_upgrade(calls, [FIRST, SECOND, OTHER], Failure(1, "refused"))
+    assert found == ["client-failed", "lost-event", "reordered-event"]
+
+
+def test_starved_clients_spoil_an_upgrade_only_if_they_can_explain_a_violation():
+    once, twice = [call(FIRST, 11, 12)], [call(FIRST, 11, 12), call(FIRST, 13, 14)]
+    assert broken_upgrade(once, [FIRST], Lag(12, 2)) == []
+    assert broken_upgrade(once, [FIRST], Lag(5, 2), Failure(5, "late")) == [
+        "clients-keep-up",
+        "client-failed",
+    ]
+    assert broken_upgrade(twice, [FIRST], Lag(5, 2)) == ["repeated-call"]
+    assert broken_upgrade(twice, [FIRST], Lag(12, 2)) == ["clients-keep-up", "repeated-call"]
