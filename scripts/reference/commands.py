@@ -23,6 +23,8 @@ _SHARED_BY = 3
 _ONLY_A_NAME = re.compile(r"The name of the \w+\.|The \w+'s name\.")
 #: A command that repeats more words of an earlier command's options than this refers to that command.
 _REPEATED = 16
+#: A description of more words than this stands only once.
+_LONG = 12
 #: The page of settings describes these options of the commands ``create`` and ``update``.
 _SETTINGS = {"topic": TOPIC_SETTINGS, "group": GROUP_SETTINGS}
 
@@ -39,12 +41,16 @@ def page() -> str:
         _USUAL.format(", ".join(f"`{_names(row)[0]}`" for row in usual)),
     ]
     described: dict[str, list[_Row]] = {}
+    first: dict[_Row, str] = {}
     for name, command in commands.items():
         rows = [row for row in _parameters(command) if row not in usual]
         references = _settings(name, rows) | _references(rows, shared, described)
         described[name] = [row for row in rows if not any(row in each for each in references.values())]
         references["Does not take"] = [row for row in usual if not _takes(command, row)]
-        parts.append(_section(name, command, [_item(row, shared) for row in described[name]], references))
+        parts.append(
+            _section(name, command, [_item(row, shared, first) for row in described[name]], references)
+        )
+        first = dict.fromkeys(described[name], name) | first
     return "\n".join(parts)
 
 
@@ -135,9 +141,11 @@ def _section(name: str, command: Any, items: list[str], references: dict[str, li
     return "\n\n".join(parts) + "\n"
 
 
-def _item(row: _Row, shared: list[_Row]) -> str:
-    """Describe a parameter, without the words that only repeat its placeholder or a shared option."""
+def _item(row: _Row, shared: list[_Row], first: dict[_Row, str]) -> str:
+    """Describe a parameter, without repeating its placeholder, a shared option or a long earlier text."""
     spelling, meaning = row
+    if row in first and _words([row]) > _LONG:
+        return f"* {spelling}: As for {_link(first[row], first[row].removeprefix('holdfast '))}."
     text, _, default = meaning.partition(" Default: ")
     if default and (spelling, text) in [(it, said.partition(" Default: ")[0]) for it, said in shared]:
         return f"* `{_names(row)[0]}` defaults to {default}"

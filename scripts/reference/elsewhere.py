@@ -10,14 +10,16 @@ import re
 
 #: Maps an entry to its arguments or attributes, under the link to their descriptions.
 _ITEMS = {
+    "Client.allow": {"[Permissions](../../operate/permissions.md)": "action pattern"},
     "Client.create_topic": {
         "[the settings of a topic](../settings.md#topics)": (
             "retention_size idempotency_ttl priority compact_after tombstone_ttl archive_after protected"
         ),
     },
-    "Client.subscribe": {"[`join`](#clientjoin)": "name give_up_after"},
+    "Client.subscribe": {"[`join`](#clientjoin)": "prefetch_bytes name give_up_after"},
     "connect": {"[Connecting](../../build/connecting.md)": "context"},
     "GroupDefinition": {
+        "[Groups and order](../../build/consuming.md)": "semantics ordering",
         "[the settings of a group](../settings.md#groups)": "ack_timeout max_lease dead_letter max_retrying",
         "[the limits of a group](../limits.md#limits-of-a-group)": "max_unacked",
         "[the options of a handler](handlers.md#subscriber)": (
@@ -26,8 +28,10 @@ _ITEMS = {
     },
     "GroupDiagnosis": {"[the table of bottlenecks](../workers.md#bottlenecks)": "bottleneck"},
     "Relay": {"[how soon a row is published](../relays.md#how-soon-a-row-is-published)": "poll"},
+    "Retry": {"[the settings of a group](../settings.md#groups)": "multiplier jitter"},
     "SqlAlchemyInbox": {"[`PostgresInbox`](#postgresinbox)": "consumer table now"},
     "SqliteInbox": {"[`PostgresInbox`](#postgresinbox)": "consumer table now"},
+    "subscriber": {"[the guide to the inbox](../../build/exactly-once.md#inbox)": "once"},
     "Withdrawal": {"[`Erased`](#erased)": "holding_groups hidden_groups"},
 }
 #: Maps a class to the sentence that replaces the list of its fields or members.
