@@ -68,11 +68,6 @@ METHODS = {
         ),
     },
 }
-#: These descriptions of an error say no more than the page of errors does.
-_PLAIN_MEANING = re.compile(
-    r"(the [a-z, ]+ does not exist|(there is )?no such \w+|there is no \w+ of this name"
-    r"|the broker is not in the cluster|the name is unknown|an argument is invalid)\."
-)
 
 
 def link_items(entry: str, text: str) -> str:
@@ -86,14 +81,3 @@ def link_items(entry: str, text: str) -> str:
                 raise LookupError(f"{entry} does not describe {name!r}; correct {__file__}")
             replacement = ""
     return text
-
-
-def name_plain_errors(text: str) -> str:
-    """Only name the errors whose description would repeat the page of errors."""
-
-    def shorten(item: re.Match[str]) -> str:
-        is_plain = all(name.startswith(("Unknown", "InvalidArgument")) for name in item[1].split(", "))
-        return f"* `{item[1]}`" if is_plain and _PLAIN_MEANING.fullmatch(item[2]) else item[0]
-
-    text = re.sub(r"(?m)^\* `([\w, ]+Error)`: (.*)", shorten, text)
-    return re.sub(r"Raises:\n\n\* (`[\w, ]+`)(?=\n\n|\Z)", r"Raises \1.", text)

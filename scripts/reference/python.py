@@ -35,8 +35,6 @@ _INTRODUCTION = """# Python
 `SyncClient` has the calls of `Client` without `async` and `await`. The [errors](errors.md) have a page of
 their own, and so have [positions, times and durations](times.md).
 
-In a signature, `timeout=None` stands for `timeout: Duration | None = None`.
-
 """
 #: A longer signature has one parameter on each line.
 _WIDTH = 100
@@ -78,7 +76,7 @@ def page(subject: Subject) -> str:
     for number, entry in enumerate(entries):
         text = elsewhere.link_items(entry.name, _text_after(entries[:number], entry))
         parts += [text, _methods_after(entries[:number], entry)]
-    return elsewhere.name_plain_errors(_join(*parts))
+    return _join(*parts)
 
 
 def _text_after(earlier: list[_Entry], entry: _Entry) -> str:
@@ -305,10 +303,8 @@ def _signature(node: _Function, name: str) -> str:
     arguments.args = [each for each in arguments.args if each.arg not in ("self", "cls")]
     head = f"{'async ' if isinstance(node, ast.AsyncFunctionDef) else ''}def {name}("
     listed = re.sub(r"(\w+: [^=:]+?)=", r"\1 = ", ast.unparse(arguments))
-    # Nearly every call has this argument, so the index describes it once.
-    listed = re.sub(r"\btimeout: Duration \| None = None", "timeout=None", listed)
     if len(head + listed + returns) > _WIDTH:
-        listed = "\n    " + re.sub(r", (?=\*|/|\w+: |timeout=)", ",\n    ", listed) + ",\n"
+        listed = "\n    " + re.sub(r", (?=\*|/|\w+: )", ",\n    ", listed) + ",\n"
     return f"```python\n{head}{listed}){returns}\n```"
 
 

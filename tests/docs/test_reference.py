@@ -98,13 +98,6 @@ def test_a_link_for_a_renamed_argument_is_named():
         elsewhere.link_items("connect", "Arguments:\n\n* `profile`: the name of a profile.")
 
 
-def test_an_error_keeps_a_description_that_says_more_than_its_name():
-    text = "Raises:\n\n* `UnknownTopicError`: a named topic does not exist; nothing was erased."
-    assert elsewhere.name_plain_errors(text) == text
-    plain = "Raises:\n\n* `UnknownTopicError`: the topic does not exist."
-    assert elsewhere.name_plain_errors(plain) == "Raises `UnknownTopicError`."
-
-
 def test_a_module_without_a_subject_is_named():
     with pytest.raises(LookupError, match="'labels', to a subject in scripts/reference/subjects"):
         subjects.subject_of("Client.set_label", "holdfast.client.calls.labels")
