@@ -1,8 +1,8 @@
 """Deletes a follower's conflicting entries only after a thread has loaded them.
 
 For example, a leader loses power with many uncommitted entries, and returns as a follower. Those entries are
-cold then. The follower confirms no entry from the conflict on, as if the leader had sent none. The leader
-sends them again after its next heartbeat.
+cold then. The follower confirms no entry from the conflict on, as if the leader had sent none. It asks for
+them again only after the load, when it refuses the leader's next heartbeat.
 """
 
 from __future__ import annotations
@@ -31,6 +31,17 @@ class ColdTail:
         self._core, self._roster = core, roster
         self._conflict: _Conflict | None = None
 
+    @property
+    def is_waiting(self) -> bool:
+        """Tell whether entries that conflict with the present leader's log wait for their load."""
+        conflict, core = self._conflict, self._core
+        # A later leader may have these very entries, and this follower may have confirmed them to it.
+        return (
+            conflict is not None
+            and core.term == conflict.leader_term
+            and core.journal.term(conflict.index_in_log) == conflict.entry_term
+        )
+
     def puts_off(self, index: int, leader_term: int) -> bool:
         """Tell whether the entries from a conflict on must stay for now, and have cold ones loaded."""
         journal = self._core.journal
@@ -42,11 +53,10 @@ class ColdTail:
         """Delete the entries once they are loaded, if they still conflict."""
         if self._conflict is None or not self._conflict.load.done():
             return
-        (index, entry_term, leader_term, _), self._conflict = self._conflict, None
-        core, journal = self._core, self._core.journal
-        # A later leader may have these very entries, and this follower may have confirmed them to it.
-        if core.term != leader_term or journal.term(index) != entry_term:
+        index, still_conflicts, self._conflict = self._conflict.index_in_log, self.is_waiting, None
+        if not still_conflicts:
             return
+        core, journal = self._core, self._core.journal
         if core.emit is not None:
             core.emit(events.LogTruncated(index, journal.last_index))
         journal.deleteEntriesFrom(index - journal.base_index)

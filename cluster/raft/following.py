@@ -100,7 +100,9 @@ class Following(RaftParts):
             match_index=verdict.match_index if verdict.success else 0,
             last_index=verdict.last_index,
             round_number=append.round,
-            rejected_prev=0 if verdict.success else append.prev_index,
+            # A leader ignores a refusal without an index. Otherwise it would send its whole window again and
+            # again during the load of a cold tail.
+            rejected_prev=0 if verdict.success or self.cold_tail.is_waiting else append.prev_index,
             no_room=no_room,
             applied_index=journal.stored_applied,
             storage_low=self.storage_low,

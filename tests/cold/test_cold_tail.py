@@ -4,6 +4,7 @@ from concurrent.futures import Future
 
 from holdfast.chaos.sim import SimCluster
 from holdfast.cluster.raft.disk_reads import DiskReads
+from holdfast.cluster.raft.followers import Follower
 
 TAIL = 150
 
@@ -52,6 +53,18 @@ def test_a_follower_confirms_nothing_beyond_the_conflict_and_follows_its_leader_
     assert (sim.leader(), leader.engine.core.term) == (leader, term)
     load.set_result(None)
     assert sim.run_until(lambda: old.values() == [b"committed", b"waits"], 0.5)
+
+
+def test_a_leader_sends_no_entries_again_until_the_tail_is_loaded(monkeypatch):
+    load, frames, sent = hold_load(monkeypatch), [], Follower.sent
+    sim, _, old = deposed_leader()
+    sim.run_for(0.3)
+    assert sim.publish(b"later", sim.leader().node_id).ok
+    monkeypatch.setattr(Follower, "sent", lambda *args: (frames.append(args), sent(*args)))
+    sim.run_for(0.3)
+    assert frames == []
+    load.set_result(None)
+    assert sim.run_until(lambda: old.values() == [b"committed", b"later"], 0.5)
 
 
 def test_a_load_that_ends_late_deletes_no_entries_that_have_replaced_the_tail(monkeypatch):
