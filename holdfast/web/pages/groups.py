@@ -23,7 +23,7 @@ from holdfast.web.pages.forms import Form
 from holdfast.web.pages.plots import group_plots
 from holdfast.web.pages.previews import read_previews
 from holdfast.web.pages.rendering import attempt, page
-from holdfast.web.pages.rights import may, may_cancel_in
+from holdfast.web.pages.rights import may, may_cancel_in, may_read_letters
 from holdfast.web.pages.stuck_tables import place_of, tables_of
 from holdfast.web.pages.topics import PAGE_SIZE
 from holdfast.web.visitors import Bus
@@ -80,6 +80,7 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
     )
     in_flight = await attempt(bus.records_in_flight(name)) if info.paused_at else None
     names = {member.id: member.name or member.id for member in info.members}
+    dead_topic = info.definition and info.definition.dead_letter
     return page(
         request,
         "group.html",
@@ -100,6 +101,7 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         may_cancel=await may_cancel_in(bus, (each.topic for each in delayed.topics)),
         replays=replays,
         may_manage=may_manage,
+        may_read_letters=dead_topic and await may_read_letters(bus, dead_topic, (lag.topic for lag in lags)),
         form=form,
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from typing import Literal
 
@@ -13,6 +14,8 @@ from holdfast.web.visitors import CurrentVisitor
 
 #: A page offers to cancel a record in at most this many groups, because each group costs a call.
 _MAX_GROUPS = 30
+#: A pattern can match very many topics, so a group's page asks only about this many.
+_MAX_ORIGINS = 8
 
 
 async def may(bus: Client, action: Literal["publish", "consume", "manage"], resource: str) -> bool:
@@ -23,6 +26,12 @@ async def may(bus: Client, action: Literal["publish", "consume", "manage"], reso
 async def may_cancel_in(bus: Client, topics: Iterable[str]) -> dict[str, bool]:
     """Tell for each topic whether the visitor may cancel its delayed records."""
     return {topic: await may(bus, "publish", f"topic:{topic}") for topic in set(topics)}
+
+
+async def may_read_letters(bus: Client, dead_topic: str, origins: Iterable[str]) -> bool:
+    """Tell whether the visitor may read a group's dead letters, at least those from one of its topics."""
+    topics = [dead_topic, *sorted(set(origins))[:_MAX_ORIGINS]]
+    return any(await asyncio.gather(*(may(bus, "consume", f"topic:{topic}") for topic in topics)))
 
 
 async def cancellable_groups(bus: Client, found: FoundRecord) -> list[str]:

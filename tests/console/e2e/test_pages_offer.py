@@ -105,9 +105,9 @@ async def test_only_a_reader_of_the_topic_sees_the_key_and_the_value_of_a_stuck_
 async def test_a_viewer_sees_failures_and_can_change_nothing(tmp_path):
     async with secured(tmp_path) as cluster:
         bus = cluster.admin
-        await cluster.topics("orders")
+        await cluster.topics("orders", "dead")
         await bus.publish("orders", "secret-value", key="secret-key")
-        async with bus.join("billing", GroupDefinition(topics=["orders"])) as member:
+        async with bus.join("billing", GroupDefinition(topics=["orders"], dead_letter="dead")) as member:
             await (await anext(aiter(member))).park(error="secret-error")
         await cluster.allow("ada", "view *")
         address, ca = cluster.broker.address_of(Port.TLS), cluster.folder / "tls" / "ca.crt"
@@ -120,10 +120,12 @@ async def test_a_viewer_sees_failures_and_can_change_nothing(tmp_path):
             assert ("orders[0]@0" in page, "secret-" in page) == (True, False)
             for link in set(re.findall(r'<a [^>]*href="(/[^"#]*)', page)):
                 assert (await http.get(html.unescape(link))).is_success, link
-            await cluster.allow("ada", "consume topic:*")
+            assert 'href="/dead-letters/dead' not in page
+            await cluster.allow("ada", "consume topic:orders")
             page = (await http.get("/groups/billing")).text
             assert all(f"secret-{part}" in page for part in ("key", "value", "error"))
             assert 'href="/topics/orders/0/0"' in page
+            assert 'href="/dead-letters/dead?group=billing"' in page
             assert not any(offer in page for offer in OFFERS["/groups/billing"])
             assert (await http.post("/v1/groups/billing/receive", json={})).status_code == 403
 
