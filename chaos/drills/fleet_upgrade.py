@@ -33,7 +33,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.errors import DeadlineExceededError
 
 _OLD_LEVEL = released.LEVEL_OF[released.LAST_RELEASE]
-_RATE = 40
+_RATE = 20
 #: Publishers 1 and 26 have outboxes, and the releases take turns, so each release gets one.
 _FEWEST_PUBLISHERS = 27
 #: The fleet runs undisturbed for this long between two steps.
