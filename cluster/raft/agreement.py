@@ -170,11 +170,12 @@ class Agreement:
                 self._judge(agreed, self._read())
 
     def complete(self, reply: AppendReply) -> None:
-        """Add this node's answer to an ack, if the leader waits for one."""
+        """Add this node's verdict to a reply, and its answer if the leader waits for one."""
+        # The reply's report of damage lets this node exit, so the verdict cannot wait for the next answer.
+        reply.diverged = bool(self._core.divergence)
         if self._owes_answer and (own := self._answer()) is not None:
             self._owes_answer = False
             reply.state.index, reply.state.hash = self._asked, own
-            reply.diverged = bool(self._core.divergence)
 
     def replaced(self) -> None:
         """Forget the noted hash, because a snapshot has replaced the state."""

@@ -177,6 +177,7 @@ class Following(RaftParts):
             joining=self.rejoin.joining,
             damage=self.damage,
         )
+        self.agreement.complete(reply.append_reply)
         self.sender.hold(node_id, reply)
 
     def note_leader(self, follower: Follower, term: int, claimed_commit: int = 0) -> None:

@@ -40,7 +40,7 @@ class Leading(RaftParts):
         follower.joining = reply.joining
         follower.damage = reply.damage
         follower.applied_index = reply.applied_index
-        if reply.HasField("state"):
+        if reply.diverged or reply.HasField("state"):
             self.agreement.on_reply(follower, reply)
         if follower.unread and not reply.unread:
             # The follower now has a reading client, which may be waiting for entries that were held back.

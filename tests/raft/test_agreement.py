@@ -110,6 +110,18 @@ def test_a_contradicted_broker_exits_and_its_refill_agrees(leads):
     assert hash_of(node) == hash_of(sim.leader()) != state_hash.EMPTY
 
 
+def test_the_leader_hears_of_a_verdict_that_falls_between_two_heartbeats():
+    sim = begin(batch_interval=0)
+    node, leader = sim.followers()[0], sim.leader()
+    assert write(sim).ok
+    sim.run_for(0.005)
+    node.engine.core.agreement._take_verdict(node.engine.core.applied_index)
+    # The ack of this entry reports damage, so the next heartbeat already lets the broker exit.
+    leader.engine.propose(create("next"), SimCall(b"", leader.node_id, sim.world.now), sim.world.now + 5)
+    sim.run_for(0.3)
+    assert (stopped(sim), leader.engine.status().diverged) == ([node.node_id], (node.node_id,))
+
+
 @pytest.mark.parametrize("leads", [False, True])
 def test_the_verdict_comes_while_entries_keep_arriving(leads):
     sim = begin(batch_interval=0.02)
