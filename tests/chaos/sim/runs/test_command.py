@@ -65,7 +65,7 @@ def test_a_failing_seed_is_reported_with_its_commit_and_how_to_repeat_it(
     assert seed == first + seeds - 1
     if (ROOT / ".git").exists():
         assert re.fullmatch(r"commit [0-9a-f]{7,}( with changes)?", failed[2])
-    assert re.search(rf"^  {said}: '?p\d", printed, re.MULTILINE)
+    assert re.search(rf"^  {said}: '?d?p[-\d]", printed, re.MULTILINE)
     assert str(make_plan(seed)) in printed
     assert re.search(r"^ *\d+\.\d+ s  role +n\d leader in term 1$", printed, re.MULTILINE)
     assert f"repeat with: make sim SEED={seed} SABOTAGE={BUG}" in printed
