@@ -53,9 +53,11 @@ class ColdTail:
         """Delete the entries once they are loaded, if they still conflict."""
         if self._conflict is None or not self._conflict.load.done():
             return
-        index, still_conflicts, self._conflict = self._conflict.index_in_log, self.is_waiting, None
-        if not still_conflicts:
-            return
+        if self.is_waiting:
+            self._truncate(self._conflict.index_in_log)
+        self._conflict = None
+
+    def _truncate(self, index: int) -> None:
         core, journal = self._core, self._core.journal
         if core.emit is not None:
             core.emit(events.LogTruncated(index, journal.last_index))
