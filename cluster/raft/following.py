@@ -105,17 +105,20 @@ class Following(RaftParts):
             rejected_prev=0 if verdict.success or self.cold_tail.is_waiting else append.prev_index,
             no_room=no_room,
             applied_index=journal.stored_applied,
-            storage_low=self.storage_low,
-            uncounted=self.rejoin.uncounted,
-            joining=self.rejoin.joining,
-            damage=self.damage,
             unread=self.settings.batch_interval > 0 and not self.host.has_readers(),
             unlinked=self.roster.unlinked(),
             flush_us=self.flush_us,
             rest_s=self.rest_s,
         )
-        self.agreement.complete(reply.append_reply)
-        self.sender.hold(follower.node_id, reply, ack=verdict.success)
+        self._hold_reply(follower.node_id, reply)
+
+    def _hold_reply(self, node_id: str, frame: PeerFrame) -> None:
+        """Add this node's condition, which a leader takes from every reply, and hold the reply."""
+        reply = frame.append_reply
+        reply.storage_low, reply.damage = self.storage_low, self.damage
+        reply.uncounted, reply.joining = self.rejoin.uncounted, self.rejoin.joining
+        self.agreement.complete(reply)
+        self.sender.hold(node_id, frame, ack=reply.success)
 
     def _knows_configurations(self, append: peer_pb2.AppendEntries, commands: Sequence[bytes]) -> bool:
         """Tell whether this release can follow every configuration that an append brings."""
@@ -135,8 +138,7 @@ class Following(RaftParts):
         term, current = frame.term, self._SyncObj__raftCurrentTerm
         if term < current:
             if self.cures.answer_stale_leader:
-                reply = self.envelope.append_reply(current, success=False, damage=self.damage)
-                self.sender.hold(follower.node_id, reply)
+                self._hold_reply(follower.node_id, self.envelope.append_reply(current, success=False))
             return False
         if not self.histories.may_follow(follower, now) or not self.versions.may_follow(follower, frame):
             return False
@@ -169,16 +171,7 @@ class Following(RaftParts):
             return
         self._hear_leader(now)
         self.note_leader(follower, self._SyncObj__raftCurrentTerm)
-        reply = self.envelope.append_reply(
-            self._SyncObj__raftCurrentTerm,
-            success=False,
-            storage_low=self.storage_low,
-            uncounted=self.rejoin.uncounted,
-            joining=self.rejoin.joining,
-            damage=self.damage,
-        )
-        self.agreement.complete(reply.append_reply)
-        self.sender.hold(node_id, reply)
+        self._hold_reply(node_id, self.envelope.append_reply(self._SyncObj__raftCurrentTerm, success=False))
 
     def note_leader(self, follower: Follower, term: int, claimed_commit: int = 0) -> None:
         """Tell PySyncObj who leads, without changing the log or the commit index.
