@@ -47,6 +47,10 @@ class DamagedRowError(StorageError):
         return self.table in _REPAIRABLE and bool(self.key)
 
 
+class DivergedError(StorageError):
+    """Reports the verdict that this broker's state differs from that of a majority of the voters."""
+
+
 def damaged_row(table: Table, key: bytes) -> DamagedRowError:
     """Build the error for a row whose seal (its checksum) does not match."""
     what = f"the row {key.hex()} of table {table.value} is damaged on this broker"
@@ -64,8 +68,3 @@ def inconsistent(what: str) -> StorageError:
     No checksum reports such damage: a damaged page can hide a row, or show an older version of it.
     """
     return StorageError(f"{what}, so this broker's data is damaged: {START_OVER}")
-
-
-def is_divergence(error: BaseException) -> bool:
-    """Tell whether an error is the verdict that this broker's state differs from that of the majority."""
-    return MOVE_ASIDE in str(error)

@@ -46,7 +46,7 @@ from holdfast.cluster.results import Completed
 from holdfast.errors import HoldfastError, OverloadedError, StorageError
 from holdfast.storage import erasures, rewrites
 from holdfast.storage import journal as rows
-from holdfast.storage.damage import START_OVER, DamagedRowError, damaged_table
+from holdfast.storage.damage import START_OVER, DamagedRowError, DivergedError, damaged_table
 from holdfast.storage.partitions import lacks_batch
 from holdfast.storage.port import Table
 from holdfast.v1 import peer_pb2
@@ -237,7 +237,7 @@ class Repair:
                 self._ended.append(Completed(token, None, _unrepaired(damage), 0))
             else:
                 wanted.waiting.append((token, deadline))
-        fatal = StorageError(core.divergence) if core.divergence else self._fatal
+        fatal = DivergedError(core.divergence) if core.divergence else self._fatal
         if fatal is not None and core.followers:
             self._exit_unless_needed(fatal, now)
         if not self._wanted:

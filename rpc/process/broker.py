@@ -65,7 +65,7 @@ from holdfast.rpc.services.monitoring.busy_groups import MAX_BUSY_GROUPS
 from holdfast.rpc.services.monitoring.readings import Reading
 from holdfast.rpc.settings import MIB, Settings
 from holdfast.rpc.telemetry.state_log import PATIENCE_S, StateLog
-from holdfast.storage.damage import START_OVER, is_divergence
+from holdfast.storage.damage import START_OVER, DivergedError
 from holdfast.storage.identity import open_store
 from holdfast.storage.lmdb_store import LmdbStore
 from holdfast.storage.origin import mark_original
@@ -617,7 +617,7 @@ class Broker:
             self._log_removal(error)
             return
         advice = "Remove the cause and restart it"
-        if is_divergence(error):
+        if isinstance(error, DivergedError):
             advice = "A restart alone does not cure it"
         elif isinstance(error, ApplyError):
             advice = (

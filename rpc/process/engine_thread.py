@@ -17,7 +17,7 @@ from holdfast.cluster.configuration import Configuration
 from holdfast.errors import RemovedError
 from holdfast.rpc.node.bridge import EnginePort
 from holdfast.rpc.runtime.node import Engine
-from holdfast.storage.damage import is_divergence
+from holdfast.storage.damage import DivergedError
 from holdfast.storage.port import Store
 
 logger = logging.getLogger("holdfast.rpc.engine_thread")
@@ -121,7 +121,7 @@ class EngineThread:
             return error
         except Exception as error:
             # A divergence is found long after its cause, so its traceback would explain nothing.
-            if not is_divergence(error):
+            if not isinstance(error, DivergedError):
                 logger.exception(
                     "the engine has failed; please report this traceback unless it names a fault of the disk"
                 )

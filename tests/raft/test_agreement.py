@@ -3,6 +3,7 @@
 import logging
 from dataclasses import replace
 from itertools import count
+from unittest.mock import Mock
 
 import pytest
 
@@ -20,10 +21,11 @@ from holdfast.cluster.recovery import recover, warn_of_divergence
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.common.feature_levels import STATE_HASHES
 from holdfast.storage import state_hash, topics
-from holdfast.storage.damage import MOVE_ASIDE, DamagedRowError
+from holdfast.storage.damage import MOVE_ASIDE, DamagedRowError, DivergedError
 from holdfast.storage.journal import EntryKind
 from holdfast.storage.port import Table
 from holdfast.v1 import peer_pb2
+from holdfast.v1.peer_pb2 import PeerFrame
 from tests.support.replica_kit import create
 
 from .members_kit import add
@@ -92,7 +94,7 @@ def test_a_contradicted_broker_exits_and_its_refill_agrees(leads):
     diverge(sim, node)
     assert not node.up or (node.progress.fence and not node.engine.core.leading)
     sim.run_for(0.3)
-    assert (stopped(sim), MOVE_ASIDE in str(node.failure)) == ([node.node_id], True)
+    assert (stopped(sim), type(node.failure)) == ([node.node_id], DivergedError)
     assert write(sim).ok
     assert sim.leader().engine.status().diverged == (node.node_id,)
 
@@ -120,6 +122,17 @@ def test_the_leader_hears_of_a_verdict_that_falls_between_two_heartbeats():
     leader.engine.propose(create("next"), SimCall(b"", leader.node_id, sim.world.now), sim.world.now + 5)
     sim.run_for(0.3)
     assert (stopped(sim), leader.engine.status().diverged) == ([node.node_id], (node.node_id,))
+
+
+def test_the_reply_to_a_frame_of_a_past_term_carries_the_verdict_too():
+    # Its sender may lead again by now, and would let the broker exit on its report of damage.
+    sim = begin()
+    core, leader = sim.followers()[0].engine.core, sim.leader()
+    core.agreement._take_verdict(core.applied_index)
+    core.sender.hold = Mock()
+    assert not core.heed_leader(core.followers[leader.node_id], PeerFrame(term=core.term - 1), sim.world.now)
+    reply = core.sender.hold.call_args.args[1].append_reply
+    assert (bool(reply.damage), reply.diverged) == (True, True)
 
 
 @pytest.mark.parametrize("leads", [False, True])

@@ -21,7 +21,7 @@ from holdfast.cluster import events
 from holdfast.cluster.results import Role
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import HoldfastError
-from holdfast.storage.damage import MOVE_ASIDE
+from holdfast.storage.damage import DivergedError
 from holdfast.storage.port import Table
 
 _TOPIC, _GROUP = "events", "readers"
@@ -245,7 +245,7 @@ class Diverged(SiteLoss):
             self.violate("diverged-serves", f"{node.node_id} has forgotten its verdict in a restart")
 
     def crashed(self, node: SimNode) -> None:
-        if node is self._victim and self._verdict_at is not None and MOVE_ASIDE in str(node.failure):
+        if node is self._victim and self._verdict_at is not None and isinstance(node.failure, DivergedError):
             self._has_named_cure, node.failure = True, None
         super().crashed(node)
 
