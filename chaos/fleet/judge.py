@@ -32,7 +32,8 @@ def judge_upgrade(ledger: Ledger, stored: Iterable[Event], upgraded_at: float) -
     """
     failed, repeated = list(_failed(ledger)), list(_repeated(ledger, upgraded_at))
     # Starved clients can time out and repeat calls. If they did neither, their lag does not spoil the run.
-    starved = _starved(ledger) if failed else _starved(ledger, upgraded_at) if repeated else ()
+    lag_counts_from = -math.inf if failed else upgraded_at
+    starved = _starved(ledger, lag_counts_from) if failed or repeated else ()
     records = _not_stored_once(ledger, Counter(stored))
     return [*starved, *failed, *_lost(ledger), *_reordered(ledger), *repeated, *records]
 
