@@ -113,7 +113,7 @@ class Following(RaftParts):
         self._hold_reply(follower.node_id, reply)
 
     def _hold_reply(self, node_id: str, frame: PeerFrame) -> None:
-        """Add this node's condition, which a leader takes from every reply, and hold the reply."""
+        """Add this node's condition to a reply, whatever it answers, and hold the reply."""
         reply = frame.append_reply
         reply.storage_low, reply.damage = self.storage_low, self.damage
         reply.uncounted, reply.joining = self.rejoin.uncounted, self.rejoin.joining

@@ -124,15 +124,15 @@ def test_the_leader_hears_of_a_verdict_that_falls_between_two_heartbeats():
     assert (stopped(sim), leader.engine.status().diverged) == ([node.node_id], (node.node_id,))
 
 
-def test_the_reply_to_a_frame_of_a_past_term_carries_the_verdict_too():
+def test_the_reply_to_a_frame_of_a_past_term_tells_the_whole_condition():
     # Its sender may lead again by now, and would let the broker exit on its report of damage.
     sim = begin()
     core, leader = sim.followers()[0].engine.core, sim.leader()
     core.agreement._take_verdict(core.applied_index)
-    core.sender.hold = Mock()
+    core.sender.hold, core.rejoin = Mock(), Mock(joining=True, uncounted=True)
     assert not core.heed_leader(core.followers[leader.node_id], PeerFrame(term=core.term - 1), sim.world.now)
     reply = core.sender.hold.call_args.args[1].append_reply
-    assert (bool(reply.damage), reply.diverged) == (True, True)
+    assert (bool(reply.damage), reply.diverged, reply.joining, reply.uncounted) == (True, True, True, True)
 
 
 @pytest.mark.parametrize("leads", [False, True])
