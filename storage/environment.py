@@ -32,8 +32,10 @@ from holdfast.storage.write_ahead import EPOCH
 #: This many reader slots are enough for all concurrent reads and exports of a broker.
 _MAX_READERS = 512
 
-#: LMDB raises these errors for a damaged file.
+#: LMDB raises these errors for a damaged file. Some damage spoils a transaction without an error, so that
+#: only its next call fails, with ``BadTxnError``.
 DAMAGE = (
+    lmdb.BadTxnError,
     lmdb.CorruptedError,
     lmdb.CursorFullError,
     lmdb.IncompatibleError,

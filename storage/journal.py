@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from enum import IntEnum
 from itertools import islice
 
@@ -29,7 +30,7 @@ import msgspec
 
 from holdfast.errors import StorageError
 from holdfast.storage.cold import ColdRead, Need
-from holdfast.storage.damage import START_OVER, DamagedRowError, damaged_table
+from holdfast.storage.damage import START_OVER, DamagedRowError, damaged_table, inconsistent
 from holdfast.storage.port import FOR_DELETION, WHOLE, Reader, Table, Writer
 
 
@@ -276,8 +277,11 @@ def rewrite(w: Writer, row: JournalRow) -> None:
         StorageError: it cannot be read back.
     """
     w.put(Table.JOURNAL, _U64.pack(row.index), value_of(row))
-    if read(w, row.index) != row:
-        raise missing(row.index)
+    with suppress(DamagedRowError):
+        if read(w, row.index) == row:
+            return
+    # The page that holds the row is damaged, so another repair would fail too.
+    raise inconsistent(f"log entry {row.index} cannot be read back")
 
 
 def value_of(row: JournalRow) -> bytes:

@@ -193,7 +193,14 @@ class LmdbWriter(View, Writer):
         while self._delete(pieces.key_of(key, number), b"", self._environment.pieces):
             number += 1
 
+    def raise_if_failed(self) -> None:
+        """Raise StorageError if a write of this transaction has failed."""
+        if self.failed is not None:
+            raise StorageError(f"the transaction failed and must be aborted: {self.failed}")
+
     def _fail(self, table: Table, key: bytes, error: lmdb.Error) -> NoReturn:
+        # After a failure, such as a full disk, LMDB's next error would look like damage.
+        self.raise_if_failed()
         self.failed = str(error)
         if _is_full(error):
             raise StorageFullError(f"no space to write table {table.value}: {error}") from error
@@ -368,8 +375,7 @@ class WriteSide:
             return
         self.writer()
         writer = self.opened
-        if writer.failed is not None:
-            raise StorageError(f"the transaction failed and must be aborted: {writer.failed}")
+        writer.raise_if_failed()
         self._writer = self._scatter = None
         # Publish the new overlay first, so that a reader who sees the commit finds its overlay.
         self.overlays = (self.overlays[0], Overlay(self._epoch + 1))

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
+import lmdb
 import pytest
 
-from holdfast.errors import ClosedError, StorageError
+from holdfast.errors import ClosedError, StorageError, StorageFullError
 from holdfast.storage import groups, journal
 from holdfast.storage.lmdb_store import LmdbStore
 from holdfast.storage.memory_store import MemoryStore
@@ -264,3 +267,20 @@ def test_an_idle_reader_does_not_keep_a_writer_waiting(tmp_path: Path) -> None:
     store.close()
     with pytest.raises(ClosedError):
         store.usage()
+
+
+def test_a_transaction_that_is_spoilt_without_an_error_names_the_cure_for_damage(tmp_path: Path) -> None:
+    with closing(LmdbStore(tmp_path / "env", quota_bytes=1 << 20, map_size=1 << 20)) as store:
+        w = store.writer()
+        w._put = Mock(side_effect=lmdb.BadTxnError("MDB_BAD_TXN"))
+        with pytest.raises(StorageError, match="empty its data directory"):
+            w.put(T, b"a", b"1")
+
+
+def test_a_transaction_that_a_full_map_has_spoilt_is_not_taken_for_damage(tmp_path: Path) -> None:
+    with closing(LmdbStore(tmp_path / "env", quota_bytes=1 << 20, map_size=1 << 20)) as store:
+        w = store.writer()
+        with pytest.raises(StorageFullError):
+            w.put(T, b"a", bytes(2 << 20))
+        with pytest.raises(StorageError, match=r"must be aborted.*MDB_MAP_FULL"):
+            w.put(T, b"b", b"1")

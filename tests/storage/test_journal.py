@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from holdfast.errors import StorageError
@@ -158,3 +160,10 @@ def test_a_row_in_the_wrong_place_is_found(store: Store) -> None:
         journal.read(w, 4)
     with pytest.raises(StorageError, match="entry 4 is damaged"):
         journal.read_term(w, 4)
+
+
+@pytest.mark.parametrize("stored", [None, b"a damaged row, which has no valid checksum"])
+def test_a_repair_that_cannot_be_read_back_names_the_cure(stored: bytes | None) -> None:
+    damaged_page = Mock(get_slice=Mock(return_value=stored))
+    with pytest.raises(StorageError, match=r"entry 2 cannot be read back.*empty its data directory"):
+        journal.rewrite(damaged_page, JournalRow(2, 1, EntryKind.NO_OP, b""))
