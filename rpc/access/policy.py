@@ -261,7 +261,9 @@ def refusal(identity: str, need: Need) -> HoldfastError:
     what = {"cluster": "the cluster", "group": f"group {need.name[:256]}", "topic": need.name[:256]}[
         need.kind
     ]
-    command = shlex.join(("holdfast", "auth", "allow", identity, action, need.name[:256]))
+    # A bare name would also grant the action on a topic or a group that merely has the same name.
+    pattern = need.name if need.kind == "cluster" else f"{need.kind}:{need.name[:256]}"
+    command = shlex.join(("holdfast", "auth", "allow", identity, action, pattern))
     facts = {"identity": identity, "action": action, "resource": need.name[:256]}
     if identity == ANONYMOUS:
         return UnauthenticatedError(

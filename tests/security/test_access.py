@@ -162,7 +162,7 @@ async def test_below_level_11_view_is_neither_granted_nor_advised() -> None:
     engine.store.commit()
     node = make_node(engine, auth=Auth(required=True, admins="root"))
     CALLER.set(Caller("ada", "certificate"))
-    with pytest.raises(PermissionDeniedError, match="holdfast auth allow ada consume g"):
+    with pytest.raises(PermissionDeniedError, match="holdfast auth allow ada consume group:g"):
         await node.policy.demand((Need("view", "group", "g"),))
     request = access_pb2.AllowRequest(grants=grants("ada view *"))
     with pytest.raises(FailedPreconditionError, match=r"view needs feature level 11.*cluster upgrade"):

@@ -374,7 +374,7 @@ async def test_answers_are_explained(tmp_path: Path) -> None:
         assert (yes.allowed, yes.by.pattern) == (True, "orders.*")
         no = await check(identity="billing", action=publish, resource="refunds")
         assert not no.allowed
-        assert no.explanation.endswith("holdfast auth allow billing publish refunds")
+        assert no.explanation.endswith("holdfast auth allow billing publish topic:refunds")
         own = await check(action=manage, resource="*")
         assert (own.identity, own.allowed) == ("admin", True)
         assert "auth.admins" in own.explanation

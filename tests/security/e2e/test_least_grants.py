@@ -79,10 +79,10 @@ async def test_a_trial_serves_every_call_and_logs_each_missing_grant_once(tmp_pa
     logged = [line for line in caplog.messages if "refused" in line]
     assert all(line.startswith("would be refused: shop may not") for line in logged)
     assert sorted(line.rpartition("holdfast auth allow shop ")[2] for line in logged) == [
-        "consume g",
-        "consume orders",
-        "manage own",
-        "publish orders",
+        "consume group:g",
+        "consume topic:orders",
+        "manage topic:own",
+        "publish topic:orders",
     ]
 
 
