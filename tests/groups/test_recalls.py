@@ -286,7 +286,7 @@ def test_a_discard_keeps_the_start_of_a_group_that_has_not_begun():
         await it.bus.delete_group("g")
         await it.bus.create_group("g", GroupDefinition(topics="t", start=await it.bus.cut()))
         await it.bus.publish_many("t", [b"21", b"22", b"23"])
-        with pytest.raises(FailedPreconditionError, match="has not begun"):
+        with pytest.raises(FailedPreconditionError, match="older than the start"):
             await it.bus.discard_record("g", "t[0]@20")
         assert not (await it.bus.discard_record("g", "t[0]@22")).has_unknown_holders
         await it.add_worker("join")

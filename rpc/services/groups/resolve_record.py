@@ -114,7 +114,7 @@ def _unstored_start(reader: Reader, name: str, place: RecordLocation) -> int | N
     if start is not None and place.offset < start:
         named = format_place(place.topic.name, place.partition, place.offset)
         raise FailedPreconditionError(
-            f"group {name!r} has not begun, and is not going to start before {named}"
+            f"{named} is older than the start of group {name!r}, so that group will never get it"
         )
     return start
 
