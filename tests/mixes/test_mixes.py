@@ -102,6 +102,10 @@ FOUND = {
     "on_replay=run workers=2 replay.start=cut replay.topics replay.rate=0.125 flaky hangs parked "
     "ignores_cancel=hangs leader_dies=after start_replay resume_replay cancel_replay seek_group=back "
     "dead_letter_record erase recall=discard",
+    "a doubled rest hides a backlog": "7430605630106 topics start=cut ordering=partition batch=4 payload "
+    "on_unknown_type=skip dead_letter breaker on_revoked ack_timeout=5 where on_replay=function fails_slowly "
+    "fails_in_replay rejected parked filter_error set_later leader_dies=before start_replay put_group "
+    "seek_group=undone retry_record discard_dead_letters recall=rate change_leader keeps=erasing",
     "a hanging retry passes for a breaker's trial": "6305134280034 ordering=none timeout on_replay=function "
     "hangs ignores_cancel=hangs",
     "hanging retries waste a tenant's rate": "5571777880040 ordering=none batch=4 retry=endless dead_letter "
