@@ -77,7 +77,7 @@ SEEDED = HOLDFAST_SIM_SEED=$(or $(SEED),$(HOLDFAST_SIM_SEED),$(NEW_SEED))
 test-slow: $(COMPLETE) ## the slow tests with new random inputs, and some tests again on secure brokers: [SEED=s]
 	@$(SEEDED) $(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) test-slow-real test-slow-virtual
 
-# pytest exits with 5 if PYTEST_ARGS select only tests of the other half.
+# pytest exits with 5 if PYTEST_ARGS select only tests of the other part.
 UNLESS_EMPTY = $(if $(PYTEST_ARGS),|| [ $$? -eq 5 ])
 
 test-slow-real: $(COMPLETE) ### the slow tests with real servers
@@ -88,7 +88,8 @@ test-slow-virtual: $(COMPLETE) ### the other slow tests, and the quick propertie
 	nice -n 3 $(PYTEST) -m "(slow or hypothesis) and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
 release-check: $(COMPLETE) ### the long tests, which CI only samples, and all properties, with new random inputs: [SEED=s]
-	$(SEEDED) $(PYTEST) -m "release or hypothesis" --timeout=600 $(PYTEST_ARGS)
+	$(SEEDED) $(PYTEST) -m "(release or hypothesis) and not alone" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
+	$(BIN)/python -m pytest -n 0 -m alone $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
 durations: $(READY) ### record each test file's time in the last whole `make test` and `make test-slow`
 	$(BIN)/python -m tests.support.durations $(DURATIONS)/test-slow-*.json $(DURATIONS)/test-quick.json

@@ -89,6 +89,7 @@ def test_the_clients_of_the_last_release_survive_too(drill, tmp_path):
 
 
 @pytest.mark.release
+@pytest.mark.alone
 @pytest.mark.usefixtures("released_tree")
 def test_the_drill_sees_that_the_brokers_of_release_1_1_repeat_jobs(drill):
     facts, broken = drill(brokers_of=released.OF_LEVEL[10], members=1_000, rate=20, steps="kill")
