@@ -93,10 +93,15 @@ async def main(endpoints: str, name: str) -> None:
 
 async def read_shared(bus: holdfast.Client) -> None:
     """Subscribe to the topic that all releases share; ack a record once it is known to have been seen."""
-    async with bus.subscribe("shared", group="readers") as subscription:
+
+    async def see(record: holdfast.Record) -> None:
+        await bus.publish("seen", record.value, key=record.key)
+        record.ack()
+
+    # One publish after another would fall far behind the publishers on a busy machine.
+    async with bus.subscribe("shared", group="readers") as subscription, asyncio.TaskGroup() as tasks:
         async for record in subscription:
-            await bus.publish("seen", record.value, key=record.key)
-            record.ack()
+            tasks.create_task(see(record))
 
 
 async def publish(bus: holdfast.Client, name: str, topic: str) -> int:
