@@ -391,8 +391,8 @@ class _Scenes:
             # A worker can retry a failed batch in halves for a long time, without any delivery.
             is_new |= any(it.attempt == 1 and it.item.kind in STUCK for it in history.handlings[called:])
             # A new record that fails its trial doubles the breaker's rest, which can outlast this pause.
-            last = history.handlings[-1]
-            is_new |= self._mix.has("breaker") and last.attempt == 1 and last.outcome == "failed"
+            lasts = {it.worker: it for it in history.handlings}.values() if self._mix.has("breaker") else ()
+            is_new |= any(it.attempt == 1 and it.outcome in ("failed", "cut") for it in lasts)
             if not (is_new or self._has_backlog_moved(sent) or (is_searching and is_killing)):
                 return
 
