@@ -263,7 +263,8 @@ def refusal(identity: str, need: Need) -> HoldfastError:
     ]
     # A bare name would also grant the action on a topic or a group that merely has the same name.
     pattern = need.name if need.kind == "cluster" else f"{need.kind}:{need.name[:256]}"
-    command = shlex.join(("holdfast", "auth", "allow", identity, action, pattern))
+    # A group's pattern may contain "?", which a grant can cover only with "*".
+    command = shlex.join(("holdfast", "auth", "allow", identity, action, pattern.replace("?", "*")))
     facts = {"identity": identity, "action": action, "resource": need.name[:256]}
     if identity == ANONYMOUS:
         return UnauthenticatedError(

@@ -230,6 +230,10 @@ async def test_no_identity_may_publish_to_the_audit_topic() -> None:
         await policy.demand((Need("publish", "topic", "holdfast.audit"),))
 
 
+def test_a_refusal_advises_a_valid_grant_for_a_pattern_with_a_question_mark() -> None:
+    assert refusal("ada", Need("consume", "topic", "eu-?")).message.endswith("allow ada consume 'topic:eu-*'")
+
+
 def test_a_refusal_quotes_shell_characters_in_its_advice() -> None:
     error = refusal("Zoë X", Need("manage", "cluster", "*"))
     assert error.message.endswith("holdfast auth allow 'Zoë X' manage '*'")

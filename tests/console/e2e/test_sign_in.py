@@ -42,7 +42,8 @@ async def test_a_token_has_its_own_rights_and_the_operators_are_not_lent(cluster
         ok(await http.post(URL, content="2", headers=bearer(shop)))
         assert refusal(await http.post(URL, headers=bearer(ada))) == (403, "PERMISSION_DENIED")
         event = bearer(shop) | {"ce-specversion": "1.0", "ce-id": "1", "ce-source": "s", "ce-type": "t"}
-        assert "allow shop publish other" in (await http.post("/v1/topics/other/records", headers=event)).text
+        refused = await http.post("/v1/topics/other/records", headers=event)
+        assert "allow shop publish topic:other" in refused.text
         for query in ("", "?follow=true"):
             assert refusal(await http.get(URL + query, headers=bearer(shop))) == (403, "PERMISSION_DENIED")
         assert len(ok(await http.get(URL, headers=bearer(ada)))["records"]) == 2

@@ -107,7 +107,7 @@ async def test_a_trial_changes_no_dead_letter_call(tmp_path, caplog):
         assert await values(nobody, "dead") == [b"card", b"forged"]
         assert len((await nobody.discard_dead_letters("dead", dry_run=True)).sample) == 2
         assert (await nobody.redrive_dead_letters("dead")).redriven == 2
-    for missing in ("consume pay", "manage billing", "publish mine"):
+    for missing in ("consume topic:pay", "manage group:billing", "publish topic:mine"):
         assert any(line.endswith(f"allow nobody {missing}") for line in caplog.messages)
 
 
