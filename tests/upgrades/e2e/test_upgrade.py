@@ -175,7 +175,7 @@ async def test_brokers_are_upgraded_one_by_one_and_back(
             await asyncio.to_thread(wait_told, cluster, level)
         await asyncio.to_thread(wait_level, cluster, LATEST)
         published = await asyncio.to_thread(load.finish)
-        # Clients publish at a fixed rate, so a higher bound would demand a slow upgrade.
+        # Clients publish at a limited rate, so a higher bound would demand a slow upgrade.
         assert min(published.values()) > 10
         await check_replicas(cluster, published)
 

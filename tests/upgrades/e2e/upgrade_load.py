@@ -17,12 +17,15 @@ import faulthandler
 import logging
 import sys
 import time
+from collections.abc import Callable
 
 import holdfast
 from holdfast import Retry
 
 PARTITIONS = 3
 RATE = 20  # records a second
+# On a busy machine, a fixed rate would pile up more records than the groups can work off in the test's time.
+MAX_BACKLOG = 5 * RATE
 SEEK_SECONDS = 0.7
 STRANDED_SECONDS = 10
 
@@ -41,6 +44,8 @@ async def main(endpoints: str, name: str) -> None:
     async with holdfast.connect(endpoints, connect_timeout=60, delivery_timeout=60) as bus:
         for topic in (orders, bills, again, dead, "shared", "seen"):
             await bus.create_topic(topic, partitions=PARTITIONS, if_not_exists=True)
+        billed: set[bytes] = set()
+        repeated: set[bytes] = set()
 
         @bus.subscriber(
             orders,
@@ -53,6 +58,7 @@ async def main(endpoints: str, name: str) -> None:
             dead_letter=dead,
         )
         async def bill(record: holdfast.Record, tx: holdfast.Transaction) -> None:
+            billed.add(record.value)
             if fails(int(record.value), record.attempt):
                 raise ValueError(f"order {record.value!r}")
             tx.publish(bills, record.value, key=record.key)
@@ -61,13 +67,14 @@ async def main(endpoints: str, name: str) -> None:
             orders, group=f"{name}.sent-back", semantics="exactly_once", ordering="none", concurrency=8
         )
         async def repeat(record: holdfast.Record, tx: holdfast.Transaction) -> None:
+            repeated.add(record.value)
             tx.publish(again, record.value, key=record.key)
 
         handling = asyncio.create_task(bus.run(signals=False))
         seeking = asyncio.create_task(seek(bus, f"{name}.sent-back", orders))
         reading = asyncio.create_task(read_shared(bus))
         print("publishing", flush=True)
-        published = await publish(bus, name, orders)
+        published = await publish(bus, name, orders, handled=lambda: len(billed & repeated))
         seeking.cancel()
         await asyncio.gather(seeking, return_exceptions=True)
         before, since = None, time.monotonic()
@@ -104,15 +111,16 @@ async def read_shared(bus: holdfast.Client) -> None:
             tasks.create_task(see(record))
 
 
-async def publish(bus: holdfast.Client, name: str, topic: str) -> int:
-    """Publish numbers until standard input ends; how many. All of them have been acknowledged."""
+async def publish(bus: holdfast.Client, name: str, topic: str, handled: Callable[[], int]) -> int:
+    """Publish numbers until standard input ends, and return how many. All of them have been acknowledged."""
     ended = asyncio.create_task(asyncio.to_thread(sys.stdin.read))
     under_way, shared = [], []
     while not ended.done():
         number = len(under_way)
-        key = b"customer-%d" % (number % 17)
-        under_way.append(bus.publish(topic, b"%d" % number, key=key))
-        shared.append(bus.publish("shared", f"{name} {number}".encode(), key=key))
+        if number - handled() < MAX_BACKLOG:
+            key = b"customer-%d" % (number % 17)
+            under_way.append(bus.publish(topic, b"%d" % number, key=key))
+            shared.append(bus.publish("shared", f"{name} {number}".encode(), key=key))
         await asyncio.sleep(1 / RATE)
     # The test waits 60 s for the end. If that does not come, its report shows what this program waited for.
     asyncio.get_running_loop().call_later(50, print_tasks)
