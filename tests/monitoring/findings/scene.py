@@ -19,6 +19,7 @@ from holdfast.rpc.process.broker import Broker
 from holdfast.rpc.services.monitoring.commit_times import CommitTimes
 from holdfast.rpc.settings import make
 from holdfast.rpc.telemetry import source
+from holdfast.storage import journal
 from tests.support import prometheus
 from tests.support.brokers import until_all_vote
 from tests.support.clocks import SkippingClock
@@ -157,6 +158,16 @@ class Scene(AsyncExitStack):
         store = self.brokers[node_id].store
         usage = store.usage
         self.patch.setattr(store, "usage", lambda: replace(usage(), **figures))
+
+    async def back_up(self):
+        """Take the first backup, and wait until the broker has stored its time, which a skip would shift."""
+        await self.bus.backup(self.folder / "backups")
+
+        def stored():
+            with self.brokers["n1"].store.read() as reader:
+                return journal.read_backup(reader)
+
+        await eventually(stored)
 
     def skip(self, seconds):
         self.clock.skipped += seconds

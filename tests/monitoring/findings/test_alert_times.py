@@ -80,7 +80,7 @@ async def test_a_dead_relay_is_remembered_after_a_restart_of_the_broker(scene):
 @pytest.mark.release
 async def test_a_stopped_backup_is_remembered_after_a_restart_of_the_broker(scene):
     bus = await scene.begin()
-    await bus.backup(scene.folder / "backups")
+    await scene.back_up()
     scene.skip(26 * 3600 - 120)
     await scene.watch(0.5)
     await scene.start("n1")

@@ -2,9 +2,6 @@
 
 import pytest
 
-from holdfast.storage import journal
-from tests.support.waiting import eventually
-
 from .scene import Scene
 
 pytestmark = pytest.mark.not_with_secure("has brokers of its own")
@@ -14,14 +11,8 @@ HOUR = 3600
 
 async def test_a_restart_neither_hides_nor_prolongs_the_finding(tmp_path, monkeypatch):
     async with Scene(tmp_path, monkeypatch) as scene:
-        bus = await scene.begin()
-        await bus.backup(scene.folder / "backups")
-
-        def stored():
-            with scene.brokers["n1"].store.read() as reader:
-                return journal.read_backup(reader)
-
-        await eventually(stored)
+        await scene.begin()
+        await scene.back_up()
         for hours, is_reported in [(25, False), (2, True), (140, True), (2, False)]:
             await scene.stop("n1")
             scene.skip(hours * HOUR)
