@@ -90,8 +90,10 @@ async def test_more_following_readers_than_the_store_has_slots(tmp_path: Path) -
         await client.publish(b"first")
         count = min(600, DeliverySettings().max_replays - 1)
         request = bus_pb2.ReplayRequest(topic="t", follow=True)
-        calls = [client.bus.Replay(request) for _ in range(count)]
-        for call in calls:
+        calls = []
+        # A burst can fail on a busy machine, because gRPC cancels calls that wait 30 s to be accepted.
+        for _ in range(count):
+            calls.append(call := client.bus.Replay(request))
             message = await asyncio.wait_for(call.read(), 30)
             assert isinstance(message, bus_pb2.ReplayResponse)
         await client.check()

@@ -39,6 +39,7 @@ def apply_wrongly(broker):
     machine._apply_op = with_bug
 
 
+@pytest.mark.not_with_secure("the console of this test has no certificate")
 async def test_a_needed_voter_ends_its_streams_and_refuses_clients(tmp_path, monkeypatch):
     raft = {"election_timeout_min_ms": 1000, "election_timeout_max_ms": 2000}
     async with three(tmp_path, raft=raft, zone="a") as (brokers, clients):

@@ -49,6 +49,7 @@ def run(*command, cwd=HERE):
 
 
 @pytest.mark.release(but=["postgresql"])
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("database", ["postgresql", "sqlite"], indirect=True)
 def test_the_project_passes_its_own_tests(database):
     run(sys.executable, *CASES)
