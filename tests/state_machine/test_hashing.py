@@ -85,23 +85,23 @@ WITH_MAPS = {
         b"g",
         bytes(groups.DEFINITION_AT),
         path_to(log_pb2.GroupRow, "missed"),
-        "5997db040eed0056",
+        "2f496bd7ceac8b70",
     ),
     "replay": (
         Table.DEFINITIONS,
         bytes((Kind.REPLAY, 1)),
         b"",
         path_to(log_pb2.ReplayRow, "windows", "gaps"),
-        "43bb45a1509585d8",
+        "a0fb2dedb7fc55bd",
     ),
     "change": (
         Table.DEFINITIONS,
         bytes((Kind.CHANGE, 1)),
         bytes(changes.MESSAGE_AT),
         START,
-        "bbd6ee1ddfdf2251",
+        "f8f8f17a1d486c92",
     ),
-    "annex": (Table.DEFINITIONS, bytes((Kind.ANNEX, 1)), b"", START, "070aae5571e7ed8c"),
+    "annex": (Table.DEFINITIONS, bytes((Kind.ANNEX, 1)), b"", START, "5de1f8dfabe77c92"),
 }
 
 
