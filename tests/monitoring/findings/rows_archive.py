@@ -127,7 +127,7 @@ async def the_trace_of_a_copy(scene):
 async def a_backup_whose_target_is_full(scene):
     """The broker sends the second backup whole, so only the client knows that it has failed."""
     bus = await scene.begin()
-    await bus.backup(scene.folder / "backups")
+    await scene.back_up()
     scene.skip(27 * 3600)
     scene.patch.setattr(Catalog, "add", Mock(side_effect=StorageFullError("no space")))
     with pytest.raises(StorageFullError):

@@ -160,7 +160,7 @@ class Scene(AsyncExitStack):
         self.patch.setattr(store, "usage", lambda: replace(usage(), **figures))
 
     async def back_up(self):
-        """Take the first backup, and wait until the broker has stored its time, which a skip would shift."""
+        """Take the first backup, and wait until the broker has stored its time, so the clock may skip."""
         await self.bus.backup(self.folder / "backups")
 
         def stored():
