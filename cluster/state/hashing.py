@@ -8,8 +8,8 @@ A false alarm would stop a healthy broker, so the hash covers only what all repl
 * A stored message with a map counts by its content, because protobuf's libraries order a map's bytes
   differently. Its bytes can even stem from another library, if an earlier release has stored them.
 
-The hash is XXH64. XXH3 is faster in a tight loop, but uses vector instructions above 240 bytes. With it,
-brokers on a processor with AVX-512 spent about a fifth more time on a single publish.
+The hash is XXH64. XXH3 is faster in a tight loop, but uses vector instructions for inputs of more than
+240 bytes. On a processor with AVX-512, XXH3 cost the brokers about a fifth more time for a single publish.
 
 This module is a rule of feature level 11, so no change may alter its results.
 """
