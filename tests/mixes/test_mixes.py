@@ -127,6 +127,8 @@ FOUND = {
     "a recall spends a tenant's rate again": "1 ordering=key batch=4 max_wait=2 fair_by=tenant "
     "tenant_rate=10/m keeps=pausing",
     "a new filter resets a replay's rate": "1 replay.rate=0.125 recall=filter",
+    "a rate hides a free slot": "16 ordering=key concurrency=1 prefetch=120 max_lease=30 fair_by=key "
+    "rate_limit=15/m hangs ignores_cancel=hangs",
     "a live record overtakes": "5046574610074 start=cut semantics=exactly_once ordering=key "
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "
@@ -141,6 +143,22 @@ async def violations(text):
 @pytest.mark.parametrize("text", FOUND.values(), ids=FOUND)
 async def test_a_fixed_mix_keeps_the_promises(text):
     assert await violations(text) == []
+
+
+#: The worker has the default prefetch. Its rate lets a retry go 70 s after each hanging call began.
+HANGS_UNDER_A_RATE = (
+    "16 ordering=key concurrency=1 max_lease=30 fair_by=key rate_limit=15/m hangs ignores_cancel=hangs"
+)
+#: This mark is not strict, because the virtual clock does not order two events of the same instant.
+KNOWN_RACE = pytest.mark.xfail(
+    reason="a retry that is on its way when a hanging call ends takes the free slot", strict=False
+)
+
+
+@pytest.mark.parametrize("seconds", [62.0, 66.0, pytest.param(70.0, marks=KNOWN_RACE)])
+async def test_first_attempts_get_the_slot_of_a_hanging_call_under_a_rate(monkeypatch, seconds):
+    monkeypatch.setattr("tests.mixes.worker.DEAF", seconds)
+    assert await violations(HANGS_UNDER_A_RATE) == []
 
 
 @pytest.mark.timeout(3_600)

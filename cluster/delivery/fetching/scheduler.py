@@ -149,12 +149,12 @@ def _without_prefetch(
     Its next suspect would wait behind prefetched records, and a crash would lose those records too.
     """
     withheld = max(holder.credits - max(holder.concurrency - holder.in_flight, 0), 0)
-    holder.credits -= withheld
+    holder.withhold(withheld)
     holder.share.has_left_some = True
     try:
         return hand_out.from_all(flows, retries_first)
     finally:
-        holder.credits += withheld
+        holder.restore(withheld)
 
 
 def take_up(

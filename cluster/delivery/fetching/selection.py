@@ -135,9 +135,9 @@ class Selection:
         partitions take turns in their worker, so they need no help.
         """
         holder = self._holder
-        return not self._group.owned_partitions and holder.share.may_have_slot(
-            holder.in_flight, holder.credits
-        )
+        # Withheld credits count, because a rate or another limit says nothing about the worker's free slots.
+        granted = holder.credits + holder.withheld
+        return not self._group.owned_partitions and holder.share.may_have_slot(holder.in_flight, granted)
 
     def _lease_trial(self, flows: Sequence[Flow]) -> None:
         """Lease the retry with the fewest failures as a breaker's trial: older ones may be bad records."""
@@ -205,7 +205,7 @@ class Selection:
                 holder.turn = at
                 break  # The intact records are sent first, and the next fetch raises the error.
             finally:
-                holder.credits += withheld
+                holder.restore(withheld)
             if draft.fetched.needs_budget and flows[at].judged <= judged:
                 holder.turn = at  # A flow that got no time for its filter goes first, or it might starve.
             elif holder.credits < credits or draft.looks_left <= 0:
@@ -241,6 +241,6 @@ class Selection:
             return 0
         held = sum(it.end - it.first for it in flow.leases.of(holder))
         withheld = max(holder.credits - max(holder.concurrency - held, _FEW_LOST - held, 0), 0)
-        holder.credits -= withheld
+        holder.withhold(withheld)
         holder.share.has_left_some |= withheld > 0
         return withheld

@@ -201,7 +201,7 @@ class Sending:
             self.turns.pass_on(session)
             return None
         withheld, retries_first = holder.credits - allowed, self.limits.retries_first(session)
-        holder.credits -= withheld
+        holder.withhold(withheld)
         try:
             fetched = next_delivery(
                 reader, self, holder, context.cache, room, now, context.stamp_us(), retries_first
@@ -210,7 +210,7 @@ class Sending:
             self.turns.pass_on(session)  # This member must wait for the batch's repair.
             raise
         finally:
-            holder.credits += withheld
+            holder.restore(withheld)
             self._state.partitions.rest()
             if self._flow_events:
                 self._take_flow_events(reader, now)
