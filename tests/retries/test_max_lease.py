@@ -368,7 +368,9 @@ async def test_the_limit_cancels_no_call(test, start):
     assert finished == [letter.value for letter in test.dead_letters("dead")] == [b"slow"]
 
 
-async def hang_under_a_rate(client, test, seconds, tenant_rate, *, tenants="a", attempts=3, **options):
+async def hang_under_a_rate(
+    client, test, seconds, tenant_rate, *, tenants="a", attempts=3, rate_limit=None, **options
+):
     """Start a worker whose calls hang for one record of each tenant, and return its handler."""
 
     @subscriber(["t", "u"], group="g", ordering="none", **options)
@@ -381,6 +383,8 @@ async def hang_under_a_rate(client, test, seconds, tenant_rate, *, tenants="a", 
         await client.create_topic(topic, partitions=len(tenants))
     retry = Retry(attempts=attempts, initial=1, maximum=1, jitter=0)
     limits = {"fair_by": "tenant", "tenant_rate": tenant_rate, "max_lease": LONGEST, "retry": retry}
+    if rate_limit:
+        limits["rate_limit"] = rate_limit
     await client.create_group(
         "g", GroupDefinition(topics=["t", "u"], ordering="none", dead_letter="dead", **limits)
     )
@@ -409,12 +413,22 @@ async def test_hanging_retries_and_records_under_a_tenants_rate_take_turns(clien
 
 
 @pytest.mark.parametrize(
-    ("prefetch", "backlog", "letters"), [(None, 3, 1), (10, 3, 1), (None, 30, 1), (10, 30, 0)]
+    ("rate_limit", "prefetch", "backlog", "letters"),
+    [
+        (None, None, 3, 1),
+        (None, 10, 3, 1),
+        (None, None, 30, 1),
+        (None, 10, 30, 0),
+        ("30/m", None, 30, 1),
+        ("30/m", 10, 0, 1),
+        # A group's rate lets this worker hold one record, so three records already are a backlog.
+        ("30/m", 10, 3, 0),
+    ],
 )
 async def test_a_hanging_call_under_a_rate_uses_up_its_attempts_unless_a_backlog_fills_a_raised_prefetch(
-    client, test, prefetch, backlog, letters
+    client, test, prefetch, backlog, letters, rate_limit
 ):
-    await hang_under_a_rate(client, test, 1_000, "1000/s", prefetch=prefetch)
+    await hang_under_a_rate(client, test, 1_000, "1000/s", rate_limit=rate_limit, prefetch=prefetch)
     await publish_healthy(client, backlog)
     await test.advance(20 * LONGEST)
     assert len(test.dead_letters("dead")) == letters
