@@ -145,7 +145,8 @@ async def test_a_fixed_mix_keeps_the_promises(text):
     assert await violations(text) == []
 
 
-#: The worker has the default prefetch. Its rate lets a retry go 70 s after each hanging call began.
+#: Under this rate, the leader sends a retry 70 s after a hanging call began, if the call still runs.
+#: A call of 70 s therefore ends just as that retry arrives.
 HANGS_UNDER_A_RATE = (
     "16 ordering=key concurrency=1 max_lease=30 fair_by=key rate_limit=15/m hangs ignores_cancel=hangs"
 )
