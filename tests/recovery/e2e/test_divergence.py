@@ -10,7 +10,8 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.client.calls import backup_taking
 from holdfast.cluster.raft import repair
 from holdfast.errors import FailedPreconditionError, UnavailableError
-from holdfast.storage import topics
+from holdfast.storage import journal, topics
+from holdfast.storage.identity import open_existing
 from holdfast.v1 import bus_pb2
 from tests.support.brokers import error_of, leader_first, three
 from tests.support.console import serve
@@ -25,6 +26,11 @@ WARNING = "differed from that of a majority of the voters"
 
 def add(shell, *brokers):
     shell("cluster", "add", *(f"{it.node_id}={it.client_address}/{it.peer_address}" for it in brokers))
+
+
+def last_index(stopped):
+    with open_existing(stopped.data_dir) as (store, _, _), store.read() as reader:
+        return journal.read_meta(reader).last_index
 
 
 def apply_wrongly(broker):
@@ -197,8 +203,10 @@ def test_hashes_stay_equal_through_a_switch_and_a_promotion(tmp_path):
         store_maps([east], "back")
         stop_and_compare([*west, east])
 
-        command_line(west[0].endpoint, tmp_path)("recover", str(west[0].data_dir), "--promote", "--yes")
+        # The leader may write between two stops, and a promotion fences a standby that has committed more.
+        promoted = max(west, key=last_index)
+        command_line(promoted.endpoint, tmp_path)("recover", str(promoted.data_dir), "--promote", "--yes")
         for broker in west:
             broker.start()
-        store_maps(west[:1], "promoted")
+        store_maps([promoted], "promoted")
         stop_and_compare(west)
