@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
@@ -27,6 +27,7 @@ from holdfast.v1 import bus_pb2
 from tests.support.brokers import error_of
 from tests.support.clocks import SkippingClock, pass_time
 from tests.support.delivery_kit import PATIENCE, Node, single
+from tests.support.waiting import eventually
 
 BY_KEY = bus_pb2.GroupDefinition(topics=["orders"], ordering=bus_pb2.ORDERING_KEY, ack_timeout_ms=5_000)
 
@@ -101,7 +102,13 @@ async def test_acks_under_foreign_or_expired_leases_are_refused(tmp_path: Path) 
         assert await stranger.refusal(owner.lease, 0) == "NOT_DELIVERED"
         assert await owner.refusal(owner.lease, 7) == "NOT_DELIVERED"
         assert await owner.refusal(owner.lease + 5, 0) == "NOT_DELIVERED"
-        await pass_time(5.5)  # The owner gives no sign of life.
+
+        async def losses() -> Mapping[str, int]:
+            await pass_time(1.0)  # The owner gives no sign of life.
+            return (await bus.group("g")).redeliveries
+
+        # A leader that is late postpones the end of the lease, so no fixed time is sure to be enough.
+        await eventually(losses, lambda causes: "silence" in causes)
         assert await owner.refusal(owner.lease, 1) == "LEASE_EXPIRED"
         owner.call.cancel()
         stranger.call.cancel()
