@@ -6,7 +6,7 @@ import struct
 import threading
 from contextlib import suppress
 
-SO_ATTACH_FILTER = 26
+SO_ATTACH_FILTER, SO_DETACH_FILTER = 26, 27
 #: This program for Linux's packet filter has the one instruction "keep no byte".
 DROP_ALL = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
 #: With these limits in place of the real ones, a silent connection fails after a second.
@@ -17,10 +17,13 @@ class DatabaseProxy:
     def __init__(self, server_port):
         self._door = socket.create_server(("127.0.0.1", 0))
         self.port = self._door.getsockname()[1]
-        self._pairs, self._silent = [], set()
+        self._pairs, self._silent, self._deaf = [], set(), set()
         threading.Thread(target=self._accept, args=[server_port], daemon=True).start()
 
     def close(self):
+        # A socket that keeps its filter stays deaf after it is closed, and its peer may wait for 100 s.
+        while self._deaf:
+            self._deaf.pop().setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
         for end in [self._door, *(end for pair in self._pairs for end in pair)]:
             with suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
@@ -31,6 +34,7 @@ class DatabaseProxy:
         for client, _ in self._pairs:
             program = struct.pack("HP", 1, ctypes.addressof(DROP_ALL))
             client.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
+            self._deaf.add(client)
         self.hang()
 
     def hang(self):
