@@ -17,14 +17,14 @@ class DatabaseProxy:
     def __init__(self, server_port):
         self._door = socket.create_server(("127.0.0.1", 0))
         self.port = self._door.getsockname()[1]
-        self._pairs, self._silent, self._deaf = [], set(), set()
+        self._pairs, self._silent = [], set()
         threading.Thread(target=self._accept, args=[server_port], daemon=True).start()
 
     def close(self):
-        # A socket that keeps its filter stays deaf after it is closed, and its peer may wait for 100 s.
-        while self._deaf:
-            self._deaf.pop().setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
         for end in [self._door, *(end for pair in self._pairs for end in pair)]:
+            # The packet filter would outlive the closed socket, whose peer could then wait for 100 s.
+            with suppress(OSError):
+                end.setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
             with suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
             end.close()
@@ -34,7 +34,6 @@ class DatabaseProxy:
         for client, _ in self._pairs:
             program = struct.pack("HP", 1, ctypes.addressof(DROP_ALL))
             client.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
-            self._deaf.add(client)
         self.hang()
 
     def hang(self):
