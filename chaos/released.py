@@ -34,8 +34,10 @@ NINTH_LEVEL = "89f10962"
 FIRST_STABLE = "cd2dda07"
 #: Release 1.1, whose newest feature level is 10: its clients, wire and data are kept working.
 TENTH_LEVEL = "8282c00b"
-#: The release that benchmarks and `buf breaking` compare this checkout with.
-LAST_RELEASE = TENTH_LEVEL
+#: Release 1.2, whose newest feature level is 11: its clients, wire and data are kept working.
+ELEVENTH_LEVEL = "8cd7f031"
+#: The release that benchmarks and `buf breaking` compare this checkout with. Both may have the same level.
+LAST_RELEASE = ELEVENTH_LEVEL
 #: For each released feature level, the last release whose newest level it is.
 OF_LEVEL = {
     1: FIRST_RELEASE,
@@ -48,6 +50,7 @@ OF_LEVEL = {
     8: EIGHTH_LEVEL,
     9: FIRST_STABLE,
     10: TENTH_LEVEL,
+    11: ELEVENTH_LEVEL,
 }
 #: The newest feature level of every release, in the order of the levels.
 LEVEL_OF = {commit: level for level, commit in sorted([*OF_LEVEL.items(), (9, NINTH_LEVEL)])}

@@ -31,7 +31,12 @@ from holdfast.chaos.drills.page_cache import evict
 from holdfast.chaos.processes import LocalCluster
 
 _LIMITS = Limits(512 << 20)
-_VERSIONS = {"1.0": released.FIRST_STABLE, "1.1": released.TENTH_LEVEL, "checkout": None}
+_VERSIONS = {
+    "1.0": released.FIRST_STABLE,
+    "1.1": released.TENTH_LEVEL,
+    "1.2": released.ELEVENTH_LEVEL,
+    "checkout": None,
+}
 OPTIONS = (
     Option("--mb", 400, quick=3, help="megabytes of large records"),
     Option("--steady-mb", 400, quick=40, help="megabytes that steady retention keeps"),

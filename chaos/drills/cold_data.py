@@ -23,7 +23,6 @@ from holdfast.chaos.drills.processors import ProcessorClock
 from holdfast.chaos.drills.programs import Programs
 from holdfast.chaos.drills.scene import Drill, Scene, Target
 from holdfast.chaos.drills.target import LocalTarget
-from holdfast.cluster.levels import LATEST
 from holdfast.errors import HoldfastError, UnavailableError
 
 _SPARE_QUOTA = 256 << 20
@@ -52,9 +51,9 @@ class ColdData(Drill):
         self._confinements: dict[str, Confinement] = {}
 
     def unable(self, target: Target) -> str:
-        if self._options.level < LATEST:
+        if self._options.release:
             try:
-                released.source(released.OF_LEVEL[self._options.level])
+                released.source(self._options.release)
             except released.MissingReleaseError as error:
                 return str(error)
         return super().unable(target) if sys.platform == "linux" else "only Linux can evict a file's pages"
@@ -75,8 +74,8 @@ class ColdData(Drill):
                     # The scrub would warm the data, and its reads would count as a step's.
                     "HOLDFAST_MAINTENANCE_SCRUB_MIB_PER_S": "0",
                 }
-                if options.level < LATEST:
-                    broker.release = released.source(released.OF_LEVEL[options.level])
+                if options.release:
+                    broker.release = released.source(options.release)
             yield
 
     async def run(self, scene: Scene) -> None:

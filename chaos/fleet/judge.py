@@ -27,8 +27,8 @@ def judge_upgrade(ledger: Ledger, stored: Iterable[Event], upgraded_at: float) -
 
     Args:
         stored: the records of the fleet's topics at the end.
-        upgraded_at: when the last old broker stopped. A call that began earlier may be repeated, because
-            a new leader of release 1.1 expels healthy members.
+        upgraded_at: when the last broker of release 1.1 stopped. A call that began earlier may be repeated,
+            because a new leader of that release expels healthy members.
     """
     failed, repeated = list(_failed(ledger)), list(_repeated(ledger, upgraded_at))
     # Starved clients can time out and repeat calls. If they did neither, their lag does not spoil the run.

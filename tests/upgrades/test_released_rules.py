@@ -63,6 +63,7 @@ def released_level(request: pytest.FixtureRequest, released_tree: Path) -> tuple
     return request.param, released.source(released.OF_LEVEL[request.param])
 
 
+@pytest.mark.release(but=[str(level) for level in released.OF_LEVEL if level != 2])
 def test_every_row_and_result_is_that_of_the_release(released_level: tuple[int, Path]) -> None:
     level, tree = released_level
     histories = []

@@ -27,6 +27,11 @@ class Options(NamedTuple):
     steps: tuple[str, ...]
     cgroup: Path | None
 
+    @property
+    def release(self) -> str | None:
+        """Return the commit of the release that writes the data, or None if this checkout writes it."""
+        return None if self.upgrades and self.level == LATEST else released.OF_LEVEL[self.level]
+
 
 def read_options(variables: Mapping[str, str], steps: Collection[str]) -> Options:
     """Read the options. The chosen steps keep the order of ``steps``, because later ones remove data.

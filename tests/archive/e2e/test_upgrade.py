@@ -23,7 +23,9 @@ def values_at(broker):
 @pytest.mark.release
 @pytest.mark.timeout(240)
 @pytest.mark.usefixtures("released_tree")
-@pytest.mark.parametrize("release", [released.FIFTH_LEVEL, released.FIRST_STABLE, released.LAST_RELEASE])
+@pytest.mark.parametrize(
+    "release", [released.FIFTH_LEVEL, released.FIRST_STABLE, released.TENTH_LEVEL, released.LAST_RELEASE]
+)
 def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path, release):
     old, folder, kept = released.source(release), tmp_path / "archive", []
     cluster = LocalCluster(

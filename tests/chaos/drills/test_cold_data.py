@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from holdfast.chaos import cgroups
+from holdfast.chaos import cgroups, released
 from holdfast.chaos.cgroups import Limits, confined
 from holdfast.chaos.drills.cold.options import read_options
 from holdfast.chaos.drills.cold.steps import STEPS
@@ -94,3 +94,15 @@ def test_a_limit_that_the_machine_refuses_is_named(mount):
         assert (made.groups, made.reads()) == ({}, None)
         assert "no io controller" in made.missing["disk"]
         subprocess.run([*made.prefix(), "true"], check=True)
+
+
+@pytest.mark.parametrize(
+    ("variables", "release"),
+    [
+        ({}, None),
+        ({"DRILL_LEVEL": "9"}, released.FIRST_STABLE),
+        ({"DRILL_UPGRADE": "0"}, released.LAST_RELEASE),
+    ],
+)
+def test_a_release_writes_the_data_at_a_lower_level_or_without_an_upgrade(variables, release):
+    assert read_options(variables, ()).release == release

@@ -37,7 +37,9 @@ def drill(tmp_path, monkeypatch):
     return run
 
 
-def test_a_small_fleet_of_two_releases_survives_all_steps(drill):
+@pytest.mark.parametrize("release", [released.TENTH_LEVEL, released.LAST_RELEASE])
+def test_a_small_fleet_of_two_releases_survives_all_steps(drill, monkeypatch, release):
+    monkeypatch.setenv("DRILL_LEVEL", str(released.LEVEL_OF[release]))
     facts, broken = drill()
     if "clients-keep-up" in broken and broken <= {"clients-keep-up", "repeated-call", "client-failed"}:
         pytest.skip("the machine has starved the clients, so the run does not count")
@@ -67,8 +69,7 @@ def test_the_two_outboxes_make_the_keys_of_release_1_1_and_of_this_one(drill, mo
                 "CREATE TABLE seen (bytes); CREATE TRIGGER note AFTER INSERT ON holdfast_outbox "
                 "BEGIN INSERT INTO seen VALUES (length(NEW.token)); END"
             )
-    monkeypatch.setattr(released, "LAST_RELEASE", released.TENTH_LEVEL)
-    monkeypatch.setattr("holdfast.chaos.drills.fleet_upgrade._OLD_LEVEL", 10)
+    monkeypatch.setenv("DRILL_LEVEL", "10")
     monkeypatch.setattr(Upgrade, "take_steps", Upgrade._repeat_keys)
     assert drill()[1] == set()
     for path, length in zip(paths, (16, 24), strict=True):
