@@ -15,6 +15,10 @@ from holdfast.chaos.fleet.messages import Call, Event
 LAG_SECONDS = 1.0
 #: An event loop rounds its timers, so a grace can end this much too early.
 _ROUNDING_SECONDS = 0.01
+#: A machine that starves its processes can cause these violations. It can never lose or reorder a record.
+_EFFECTS_OF_STARVATION = frozenset(
+    {"clients-keep-up", "client-failed", "jobs-are-running", "needless-election", "repeated-call"}
+)
 
 
 def judge(ledger: Ledger) -> list[Violation]:
@@ -46,6 +50,11 @@ def judge_elections(step: str, needed: int, terms: Collection[int]) -> list[Viol
     """
     detail = f"the step {step} needs {needed}, but the terms {sorted(terms)} got leaders"
     return [Violation("needless-election", detail)] if len(terms) > needed else []
+
+
+def starvation_explains(broken: Collection[str]) -> bool:
+    """Tell whether the clients were starved, and starvation can cause all these kinds of violations."""
+    return "clients-keep-up" in broken and _EFFECTS_OF_STARVATION.issuperset(broken)
 
 
 def _starved(ledger: Ledger, since: float = -math.inf) -> Iterator[Violation]:

@@ -9,6 +9,7 @@ from holdfast.chaos import disk, released
 from holdfast.chaos.drills import fleet
 from holdfast.chaos.drills.stage import perform
 from holdfast.chaos.drills.target import LocalTarget
+from holdfast.chaos.fleet.judge import starvation_explains
 from holdfast.storage import idempotency
 from holdfast.storage.identity import open_existing
 
@@ -28,7 +29,7 @@ def drill(tmp_path, monkeypatch):
         outcome = asyncio.run(perform(fleet.FleetDrill(), target, tmp_path, print))
         print(outcome.line(), *outcome.violations, sep="\n")
         broken = {each.promise for each in outcome.violations}
-        if "clients-keep-up" in broken and "lost-event" not in broken:
+        if starvation_explains(broken):
             pytest.skip("the machine has starved the clients, so the run does not count")
         return outcome.facts, broken
 

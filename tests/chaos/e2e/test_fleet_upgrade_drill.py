@@ -10,6 +10,7 @@ from holdfast.chaos import released
 from holdfast.chaos.drills.fleet_upgrade import FleetUpgrade, Upgrade
 from holdfast.chaos.drills.stage import perform
 from holdfast.chaos.drills.target import LocalTarget
+from holdfast.chaos.fleet.judge import starvation_explains
 from holdfast.chaos.security import all_secure
 from holdfast.outbox import SqliteOutbox
 
@@ -41,7 +42,7 @@ def drill(tmp_path, monkeypatch):
 def test_a_small_fleet_of_two_releases_survives_all_steps(drill, monkeypatch, release):
     monkeypatch.setenv("DRILL_LEVEL", str(released.LEVEL_OF[release]))
     facts, broken = drill()
-    if "clients-keep-up" in broken and broken <= {"clients-keep-up", "repeated-call", "client-failed"}:
+    if starvation_explains(broken):
         pytest.skip("the machine has starved the clients, so the run does not count")
     assert broken == set()
     assert facts["events"] > 100

@@ -2,7 +2,7 @@
 
 import pytest
 
-from holdfast.chaos.fleet.judge import judge, judge_elections, judge_upgrade
+from holdfast.chaos.fleet.judge import judge, judge_elections, judge_upgrade, starvation_explains
 from holdfast.chaos.fleet.ledger import Ledger
 from holdfast.chaos.fleet.messages import Call, Event, Failure, Lag, Stopping
 from holdfast.chaos.fleet.shape import Shape
@@ -100,6 +100,19 @@ def test_a_job_may_repeat_only_after_its_stopping_workers_grace(stopping, ended,
 
 def test_a_run_with_starved_clients_does_not_pass():
     assert broken([call(FIRST, 1, 2)], Lag(1, 0.1), Lag(3, 1.0)) == ["clients-keep-up"]
+
+
+def test_starvation_explains_a_repeat_only_if_the_clients_were_late():
+    assert starvation_explains({"clients-keep-up", "repeated-call"})
+    assert not starvation_explains({"repeated-call"})
+    assert not starvation_explains(set())
+
+
+@pytest.mark.parametrize(
+    "kind", ["lost-event", "lost-record", "reordered-event", "states-differ", "fleet-recovers", "a-new-kind"]
+)
+def test_starvation_explains_no_other_violation(kind):
+    assert not starvation_explains({"clients-keep-up", "repeated-call", kind})
 
 
 def test_an_error_of_a_client_is_a_violation():
