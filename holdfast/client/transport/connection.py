@@ -421,8 +421,12 @@ class Connection:
 
     # -- the leader ----------------------------------------------------------------
 
-    async def leader(self, timeout: float) -> Endpoint:
+    async def leader(self, timeout: float, *, heeds_breaker: bool = True) -> Endpoint:
         """Find the leader, or a follower that forwards to it; concurrent callers share one search.
+
+        Args:
+            heeds_breaker: prefer a follower while the leader's breaker is open. Only a caller that reports to
+                ``answered`` may ask for that, because nothing else closes the breaker.
 
         Raises:
             NoLeaderError: no broker answers, or none knows a leader.
@@ -433,7 +437,7 @@ class Connection:
             leader = await self._search(self.endpoints, self._is_nearest_to_leader).result(timeout)
         except DeadlineExceededError as error:
             raise NoLeaderError(error.message) from None
-        found = await self._or_follower(leader, min(_FOLLOWER_SECONDS, timeout))
+        found = await self._or_follower(leader, min(_FOLLOWER_SECONDS, timeout)) if heeds_breaker else leader
         if not found.verified:  # The client dropped this broker just as the search ended.
             raise NoLeaderError(found.foreign().message)
         self._leader = found
@@ -468,7 +472,7 @@ class Connection:
         """Return the leader that serves other subscriptions, or else find it as ``leader`` does."""
         if self.subscribed_at is not None and self.subscribed_at.leads:
             return self.subscribed_at
-        return await self.leader(timeout)
+        return await self.leader(timeout, heeds_breaker=False)
 
     async def _or_follower(self, leader: Endpoint, timeout: float) -> Endpoint:
         """Return the leader, or a follower that forwards to it if the leader's breaker is open."""
