@@ -83,12 +83,30 @@ async def test_sqlmodel(engine):
         assert account.cents == 10
 
 
+#: Programs that follow the manual of release 1.2 set the session in each handler.
+EARLIER_FLASK_RECIPE = """
+from sqlalchemy.orm import Session, sessionmaker
+
+with app.app_context():
+    database = Database(sessionmaker(db.engine), db.metadata)
+bus = holdfast.connect_sync(lazy=True)
+bus.include(database)
+
+@bus.subscriber("orders", group="billing", once=database, around=lambda _: app.app_context())
+def bill(order: OrderPlaced, session: Session) -> None:
+    db.session.registry.set(session)
+    create_invoice(order)
+"""
+
+
 @pytest.mark.slow  # `make test` does not install Flask.
-async def test_flask_sqlalchemy(engine):
+@pytest.mark.parametrize("commits", [True, False])
+@pytest.mark.parametrize("recipe", ["present", "earlier"])
+def test_flask_sqlalchemy(engine, recipe, commits):
     from flask import Flask
     from flask_sqlalchemy import SQLAlchemy
 
-    app, failures = Flask("shop"), [ValueError("after the commit")]
+    app, failures = Flask("shop"), [ValueError("after the work")]
     app.config["SQLALCHEMY_DATABASE_URI"] = engine.url
     db = SQLAlchemy(app)
 
@@ -98,20 +116,35 @@ async def test_flask_sqlalchemy(engine):
 
     def create_invoice(order):
         db.session.add(Invoice(cents=order.cents))
-        db.session.commit()
-        assert Invoice.query.count() == 1
+        if commits:
+            db.session.commit()
+            assert Invoice.query.filter_by(cents=5).count() == 1
         if failures:
             raise failures.pop()
 
-    page = await run("Flask-SQLAlchemy", app=app, db=db, create_invoice=create_invoice)
-    page.bus.include(page.database)
+    (present,) = blocks("build/frameworks.md", "Flask-SQLAlchemy")
+    names = globals() | {"app": app, "db": db, "create_invoice": create_invoice}
+    exec(present if recipe == "present" else EARLIER_FLASK_RECIPE, names)
+    page = SimpleNamespace(**names)
+
+    @page.bus.subscriber("orders", group="tips", around=lambda _: app.app_context())
+    def without_once(order: OrderPlaced):
+        db.session.add(Invoice(cents=1))
+        if commits:
+            db.session.commit()
+
     with app.app_context():
         db.create_all()
         page.database.put(db.session, "orders", OrderPlaced("ada", 5))
         db.session.commit()
-    await deliver_twice(page.bus)
+    with TestBus(page.bus) as test:
+        test.create_topic("orders", idempotency_ttl="1d")
+        test.advance(10)
+        page.bus.seek_group("billing", to="earliest")
+        test.advance(10)
+        assert (test.attempts("billing"), test.attempts("tips")) == ([1, 2, 1], [1])
     with engine.connect() as connection:
-        assert (connection.scalars(sa.select(Invoice.cents)).all(), failures) == ([5], [])
+        assert sorted(connection.scalars(sa.select(Invoice.cents))) == ([1, 5] if commits else [5])
 
 
 async def test_an_engine_that_is_created_in_the_lifespan(engine, monkeypatch):
