@@ -8,7 +8,7 @@ import pytest
 
 from holdfast import GroupDefinition
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import DeadlineExceededError, FailedPreconditionError
+from holdfast.errors import DeadlineExceededError, FailedPreconditionError, UnavailableError
 from holdfast.testing import TestBus
 from tests.support.sim_stage import OPTIONS, Stage
 
@@ -16,13 +16,13 @@ PATIENT = replace(OPTIONS, timeout=30.0)
 CALL_SECONDS = 8
 
 
-def play(story, level=LATEST, **options):
+def play(story, level=LATEST, client=PATIENT, **options):
     """Run ``story(stage, bus)`` with three records in the topic `t` of the group `g`."""
     stage = Stage(level=level)
     process = stage.program()
 
     async def main():
-        async with process.client(PATIENT) as bus:
+        async with process.client(client) as bus:
             await bus.create_topic("t", partitions=1)
             await bus.create_group("g", GroupDefinition(topics="t", **options))
             await bus.publish_many("t", [0, 1, 2], ["a", "b", "c"])
@@ -183,7 +183,7 @@ def test_a_new_leader_awaits_a_frozen_worker_for_a_minute(does_return, caplog):
         worker.loop.stop_running()
         await asyncio.sleep(CALL_SECONDS)
         kill_leader(stage)
-        waiting = asyncio.create_task(bus.pause_group("g", wait=True, timeout=100))
+        waiting = asyncio.create_task(bus.pause_group("g", wait=True))
         await asyncio.sleep(20 if does_return else 59)
         assert not waiting.done()
         if does_return:
@@ -204,6 +204,34 @@ def test_a_resume_fails_the_wait_and_stays_in_force():
         with pytest.raises(FailedPreconditionError, match="somebody has resumed"):
             await waiting
         assert (await bus.group("g")).paused_at is None
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("of_client", "of_call", "seconds"), [(10, None, 300), (400, None, 400), (400, 5, 5)]
+)
+def test_a_wait_has_five_minutes_unless_a_timeout_says_otherwise(monkeypatch, of_client, of_call, seconds):
+    async def story(stage, bus):
+        async def wait_for_calls(_name, deadline):
+            allowed.append(deadline - began)
+
+        monkeypatch.setattr(bus, "_wait_for_calls", wait_for_calls)
+        began = asyncio.get_running_loop().time()
+        await bus.pause_group("g", wait=True, timeout=of_call)
+
+    allowed = []
+    play(story, client=replace(OPTIONS, timeout=of_client))
+    assert allowed == [pytest.approx(seconds, abs=0.1)]
+
+
+def test_the_request_to_pause_keeps_the_timeout_of_its_client():
+    async def story(stage, bus):
+        for _ in range(2):
+            kill_leader(stage)
+            await asyncio.sleep(5)
+        with pytest.raises((DeadlineExceededError, UnavailableError)):
+            await asyncio.wait_for(bus.pause_group("g", wait=True), PATIENT.timeout + 1)
 
     play(story)
 

@@ -17,7 +17,7 @@ from holdfast.text.pauses import in_flight_in_words, paused_since, silence_in_wo
 if TYPE_CHECKING:
     from holdfast import Client
 
-_CALL_SECONDS, _WAIT_SECONDS = 10.0, 300.0
+_CALL_SECONDS = 10.0
 
 
 @command(timeout=None)
@@ -45,6 +45,7 @@ def pause(
     """
     import asyncio
 
+    from holdfast.client.calls.pausing import WAIT_SECONDS
     from holdfast.operations.pauses import pause_warnings
 
     async def work(bus: Client) -> Result:
@@ -58,7 +59,7 @@ def pause(
             if in_flight:
                 note(f"{name} is paused; waiting, because {in_flight_in_words(in_flight)}")
             # A second `pause_group` would undo a resume that somebody has made since the first.
-            deadline = asyncio.get_running_loop().time() + (timeout or _WAIT_SECONDS)
+            deadline = asyncio.get_running_loop().time() + (timeout or WAIT_SECONDS)
             if silent := await bus._wait_for_calls(name, deadline):
                 warnings = [*warnings, silence_in_words(silent)]
                 note(f"warning: {warnings[-1]}")

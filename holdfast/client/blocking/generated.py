@@ -894,18 +894,19 @@ class BlockingCalls:
 
         ::
 
-            await bus.pause_group("billing", wait=True, timeout=300)
+            await bus.pause_group("billing", wait=True)
 
         Args:
-            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait. If a worker
-                falls silent with records, the call waits for it until 60 s after its lease has ended. It then
-                returns, and logs a warning that names the worker.
+            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait. Without
+                ``timeout``, the call waits for five minutes, or for the client's timeout if that is longer.
+                If a worker falls silent with records, the call waits for it until 60 s after its lease has
+                ended. It then returns, and logs a warning that names the worker.
 
         Raises:
             UnknownGroupError: the group does not exist.
             FailedPreconditionError: the cluster is below feature level 10, the group has no definition, or
                 somebody resumed the group during the wait.
-            DeadlineExceededError: records are still in flight after ``timeout``. The group stays paused.
+            DeadlineExceededError: records are still in flight after the wait. The group stays paused.
         """
         return self._inner.run(self._client.pause_group(name, wait=wait, timeout=timeout))
 

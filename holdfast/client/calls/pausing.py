@@ -18,6 +18,8 @@ from holdfast.v1.methods import Groups
 
 logger = logging.getLogger(__name__)
 
+#: Without a timeout, a wait for running calls may take this long, which outlasts a silent worker.
+WAIT_SECONDS = 300.0
 _POLL_S = 0.1
 #: Each poll gets at least this long, so that a timeout reports the records and not the last poll.
 _LAST_CALL_S = 1.0
@@ -36,20 +38,22 @@ class PauseCalls(Calls):
 
         ::
 
-            await bus.pause_group("billing", wait=True, timeout=300)
+            await bus.pause_group("billing", wait=True)
 
         Args:
-            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait. If a worker
-                falls silent with records, the call waits for it until 60 s after its lease has ended. It then
-                returns, and logs a warning that names the worker.
+            wait: return only when ``records_in_flight`` is 0. ``timeout`` includes that wait. Without
+                ``timeout``, the call waits for five minutes, or for the client's timeout if that is longer.
+                If a worker falls silent with records, the call waits for it until 60 s after its lease has
+                ended. It then returns, and logs a warning that names the worker.
 
         Raises:
             UnknownGroupError: the group does not exist.
             FailedPreconditionError: the cluster is below feature level 10, the group has no definition, or
                 somebody resumed the group during the wait.
-            DeadlineExceededError: records are still in flight after ``timeout``. The group stays paused.
+            DeadlineExceededError: records are still in flight after the wait. The group stays paused.
         """
-        deadline = asyncio.get_running_loop().time() + to_seconds(timeout, self.options.timeout)
+        seconds = to_seconds(timeout, max(WAIT_SECONDS, self.options.timeout))
+        deadline = asyncio.get_running_loop().time() + seconds
         request = groups_pb2.PauseGroupRequest(name=to_text(name, "name"), paused=True)
         group = await self._connected.call(Groups.PauseGroup, request, timeout)
         if wait and (silent := await self._wait_for_calls(name, deadline)):
