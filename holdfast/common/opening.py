@@ -15,5 +15,8 @@ OPENER: ContextVar[Callable[[Attempt], Awaitable[Any]]] = ContextVar("opener", d
 #: A handler calls this function when it has joined its group, before it takes a record.
 JOINED: ContextVar[Callable[[], object]] = ContextVar("joined", default=lambda: None)
 
+#: A handler calls this function when it has received records, before it begins them.
+RECEIVED: ContextVar[Callable[[], object]] = ContextVar("received", default=lambda: None)
+
 #: A worker calls this function when its lifespan has opened, before its relays and handlers start.
 PREPARED: ContextVar[Callable[[], object]] = ContextVar("prepared", default=lambda: None)

@@ -71,6 +71,7 @@ def push(
     Records with the same key are sent in order. By default, a failed record is retried for three days, and
     then becomes a dead letter in GROUP.dead.
     """
+    from holdfast.integrations.running.command import prepare_output
     from holdfast.integrations.webhooks import RETRY, webhook
     from holdfast.text.text_input import utf8_lines
 
@@ -106,6 +107,7 @@ def push(
         bus.include(handler)
         await bus.run()
 
+    prepare_output()
     log = logging.StreamHandler()
     log.setFormatter(TextFormatter())
     logging.basicConfig(level=logging.WARNING, handlers=[log])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import faulthandler
 import io
 import logging
 import math
@@ -46,7 +47,7 @@ def run_worker(
     Raises:
         HoldfastError: an option is wrong, or the worker has failed.
     """
-    flush_each_line()
+    prepare_output()
     address = None if health is None else parse_health(health)
     channel = os.environ.pop(CHANNEL, None)
     if workers != 1 and channel is None:
@@ -77,10 +78,14 @@ def run_worker(
     return 0
 
 
-def flush_each_line() -> None:
-    """Show what handlers print at once. Without a terminal, as in a container, Python would buffer it."""
+def prepare_output() -> None:
+    """Show at once what handlers print, and print the Python stacks if the process crashes."""
+    # Without a terminal, as in a container, Python would buffer the output.
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
+    # The program may have replaced `sys.stderr` with an object that has no file descriptor.
+    if not faulthandler.is_enabled() and sys.__stderr__ is not None and not sys.__stderr__.closed:
+        faulthandler.enable(sys.__stderr__)
 
 
 async def _run_handlers(bus: holdfast.Client, grace: float) -> None:

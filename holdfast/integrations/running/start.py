@@ -10,17 +10,23 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any
 
 import holdfast
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.members import Address
-from holdfast.common.opening import JOINED, OPENER, PREPARED, Attempt
+from holdfast.common.opening import JOINED, OPENER, PREPARED, RECEIVED, Attempt
 from holdfast.common.worker_states import WorkerState, WorkerStatus
 from holdfast.errors import HoldfastError, UnavailableError
 from holdfast.integrations.running.logs import enable_loggers
 from holdfast.integrations.running.probes import serve_probes
-from holdfast.integrations.running.supervisor import answer_supervisor, start_reporter
+from holdfast.integrations.running.supervisor import (
+    FIRST_RECORD,
+    SOUND_START,
+    answer_supervisor,
+    start_reporter,
+)
 from holdfast.text.plain_text import plain
 
 logger = logging.getLogger("holdfast.run")
@@ -40,7 +46,9 @@ class WorkerStart(ExitStack):
         self._port: int | None = None
         self._has_cancelled = False
         self._status = WorkerStatus(WorkerState.STARTING)
-        self._report_sound_start = start_reporter()
+        report = start_reporter()
+        self._report_sound_start = partial(report, SOUND_START)
+        self.callback(RECEIVED.reset, RECEIVED.set(partial(report, FIRST_RECORD)))
         # A record can end the process before the supervisor's next request, so each join checks the status.
         self.callback(JOINED.reset, JOINED.set(self._current_status))
         # The lifespan may configure logging too.

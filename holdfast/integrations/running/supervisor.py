@@ -29,15 +29,19 @@ logger = logging.getLogger("holdfast.run")
 CHANNEL = "HOLDFAST_SUPERVISOR_FD"
 #: This variable tells a supervised process its number, from 1. A restarted process keeps the number.
 NUMBER = "HOLDFAST_WORKER_NUMBER"
-#: This variable names the file descriptor on which a supervised process reports a sound start.
+#: This variable names the file descriptor on which a supervised process reports how far it has come.
 _START_PIPE = "HOLDFAST_SUPERVISOR_START_FD"
+#: A start is sound if the worker has become ready, or if it had to wait for the brokers.
+SOUND_START = b"."
+FIRST_RECORD = b"r"
 #: The supervisor sends one of these requests, and the process answers each with its status.
 _REPORT, _STOP, _CANCEL = b"?", b"!", b"x"
 _POLL_SECONDS = 0.1
 #: A process that does not answer for this long is stuck.
 _SILENT_SECONDS = 30.0
-#: The pause before a restart doubles between these bounds. It is reset once a process has run for longer than
-#: the upper bound.
+#: The pause before a restart doubles between these bounds. It is reset once a process has received a record,
+#: or has run for longer than the upper bound. The leader needs several crashes to find a record that kills
+#: its worker, and all other records would wait through the pauses between them.
 _FIRST_PAUSE, _LONGEST_PAUSE = 0.5, 30.0
 #: The command ends once this many starts in a row have failed in every process.
 _FAILED_STARTS = 5
@@ -75,18 +79,15 @@ def answer_supervisor(
     threading.Thread(target=answer, name="holdfast-supervised", daemon=True).start()
 
 
-def start_reporter() -> Callable[[], None]:
-    """Return a function that tells the supervisor, if there is one, that this process's start is sound.
-
-    A start is sound if the worker has become ready, or if it had to wait for the brokers.
-    """
+def start_reporter() -> Callable[[bytes], None]:
+    """Return a function that reports ``SOUND_START`` or ``FIRST_RECORD`` to the supervisor, once each."""
     pipe = os.environ.pop(_START_PIPE, None)
 
     @cache
-    def report() -> None:
+    def report(step: bytes) -> None:
         if pipe is not None:
             with suppress(BrokenPipeError):  # The supervisor is gone, so this process is about to be killed.
-                os.write(int(pipe), b".")
+                os.write(int(pipe), step)
 
     return report
 
@@ -101,6 +102,7 @@ class _Process:
         #: The number of starts that have failed since the last sound one.
         self.failed_starts = failed_starts
         self.is_sound = False
+        self.has_received = False
         self.is_silent = False
         self.started = time.monotonic()
         self.status = WorkerStatus(WorkerState.STARTING)
@@ -150,9 +152,11 @@ class _Process:
             logger.info("process %d answers again", self.popen.pid)
 
     def check_start(self) -> None:
-        """Forget the failed starts, if the process has reported a sound one."""
+        """Read what the process has reported, and forget the failed starts after a sound one."""
         with suppress(BlockingIOError):
-            if os.read(self._start_pipe, 1):
+            steps = os.read(self._start_pipe, 64)
+            self.has_received |= FIRST_RECORD in steps
+            if SOUND_START in steps:
                 self.is_sound, self.failed_starts = True, 0
 
     def close(self) -> None:
@@ -237,7 +241,8 @@ class Supervisor:
             process.close()
             if not process.is_sound:
                 process.failed_starts += 1
-            pause = 0.0 if now - process.started > _LONGEST_PAUSE else process.pause
+            has_worked = process.has_received or now - process.started > _LONGEST_PAUSE
+            pause = 0.0 if has_worked else process.pause
             process.pause = doubled(pause, _LONGEST_PAUSE, shortest=_FIRST_PAUSE)
             process.restart_at = now + process.pause
             reason = f"{_describe_end(code)}; restarting it in {process.pause:g} s"

@@ -1,6 +1,7 @@
 """`holdfast run --workers`: restarts, signals and probes of several processes."""
 
 import asyncio
+import faulthandler
 import os
 import re
 import shutil
@@ -18,6 +19,7 @@ import pytest
 import holdfast
 from holdfast.cli.run import run
 from holdfast.integrations.running import supervisor
+from holdfast.integrations.running.command import prepare_output
 from holdfast.integrations.running.start import WorkerStart
 from holdfast.testing import embedded_broker
 from tests.support.waiting import eventually
@@ -198,6 +200,34 @@ def work(job: str):
 """
 
 
+CRASHES = """
+import ctypes, resource, holdfast
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+bus = holdfast.{connect}({address!r})
+
+@bus.subscriber("jobs", group="work")
+def parse(job: str):
+    ctypes.string_at(0)
+"""
+
+
+@pytest.mark.parametrize("connect", ["connect_sync", pytest.param("connect", marks=pytest.mark.release)])
+async def test_a_record_that_crashes_its_workers_leaves_stacks_and_no_longer_pause(
+    tmp_path, address, connect
+):
+    async with supervised(tmp_path, CRASHES.format(connect=connect, address=address)) as (_, logged):
+        # After three crashes, one of the two processes has crashed twice.
+        assert set(await logged(r"signal 11; restarting it in (\S+) s", 3)) == {"0.5"}
+        await logged(r'app.py", line \d+ in parse', 3)
+
+
+def test_a_program_keeps_its_own_faulthandler(monkeypatch):
+    monkeypatch.setattr(faulthandler, "is_enabled", lambda: True)
+    monkeypatch.setattr(faulthandler, "enable", Mock())
+    prepare_output()
+    faulthandler.enable.assert_not_called()
+
+
 async def test_the_command_ends_if_no_process_can_start(tmp_path, address):
     program = STARTS.format(address=address, opening="raise OSError('the port is taken')")
     async with supervised(tmp_path, program, *HURRIED) as (process, logged):
@@ -278,6 +308,23 @@ def test_the_pause_doubles_up_to_its_bound_and_is_reset_by_a_long_run(monkeypatc
     process.close()
     assert pauses == [0.5, 1, 2, 4, 8, 16, 30, 30, 0.5]
     assert process.status.state is holdfast.WorkerState.STUCK
+
+
+@pytest.mark.parametrize(
+    ("step", "pause", "failed_starts"), [(supervisor.SOUND_START, 16, 0), (supervisor.FIRST_RECORD, 0.5, 4)]
+)
+def test_a_record_resets_only_the_pause_and_a_sound_start_only_the_count(
+    monkeypatch, step, pause, failed_starts
+):
+    def report_and_end(_command, env, **_):
+        os.write(int(env[supervisor._START_PIPE]), step)
+        return SimpleNamespace(pid=7, poll=lambda: 1, wait=lambda: 1)
+
+    monkeypatch.setattr(supervisor, "sys", SimpleNamespace(executable="", orig_argv=[], platform=""))
+    monkeypatch.setattr(supervisor.subprocess, "Popen", report_and_end)
+    monkeypatch.setattr(supervisor.os, "killpg", lambda *_: None)
+    process = supervisor.Supervisor(1, 0)._keep_running(supervisor._Process(1, pause=8, failed_starts=3))
+    assert (process.pause, process.failed_starts) == (pause, failed_starts)
 
 
 @pytest.mark.parametrize("options", [["--workers", "0"], ["--workers", "2", "--reload"]])
