@@ -70,8 +70,8 @@ def through(
     raise no_connection(session, "a session or connection of SQLAlchemy 2")
 
 
-def execute(connection: Connection, text: str, values: Mapping[str, Any]) -> int:
-    """Execute a statement with ``:name`` parameters; how many rows it changed."""
+def execute(connection: Connection, text: str, values: Mapping[str, Any] | list[dict[str, Any]]) -> int:
+    """Execute a statement with ``:name`` parameters, once or for each entry of a list, and count its rows."""
     from sqlalchemy import text as statement  # noqa: PLC0415
 
     def work() -> int:

@@ -49,13 +49,17 @@ def _commits_by_itself(connection: sqlite3.Connection) -> bool:
     return connection.isolation_level is None if mode == _LEGACY else bool(mode)
 
 
-def change(connection: sqlite3.Connection, text: str, values: Mapping[str, Any]) -> int:
-    """Execute a statement that writes; how many rows it changed.
+def change(
+    connection: sqlite3.Connection, text: str, values: Mapping[str, Any] | list[dict[str, Any]]
+) -> int:
+    """Execute a statement that writes, once or for each entry of a list, and count the changed rows.
 
     Raises:
         sqlite3.OperationalError: among others when the file is locked, see ``explained``.
     """
     timeout_ms = partial(scalar, connection, "PRAGMA busy_timeout", {})
+    if isinstance(values, list):
+        return explained(lambda: connection.executemany(text, values).rowcount, timeout_ms)
     return explained(lambda: connection.execute(text, values).rowcount, timeout_ms)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, overload
 from weakref import WeakSet
 
@@ -41,6 +41,7 @@ class PostgresOutbox(Rows):
         super().__init__(table=table)
         self._only = dialect_for_postgres(table)
         self._put_sql = for_psycopg(self._put_sql)
+        self._put_arrays_sql = for_psycopg(self._put_arrays_sql)
         self._resend_sql = for_psycopg(self._resend_sql)
 
     @overload
@@ -100,12 +101,54 @@ class PostgresOutbox(Rows):
             DatabaseError: the connection is in autocommit, outside of ``transaction()``.
         """
         row = self.row(topic, value, key, headers, idempotency_key, timestamp)
-        if is_async(connection):
-            return self._put(connection, row)
-        check_transaction(plain(connection))
-        plain(connection).execute(self._put_sql, row)
-        wake(self._location(connection))  # psycopg reports no commit, so the relay reads often from now on.
-        return None
+        return self._insert(connection, self._put_sql, [row])
+
+    @overload
+    def put_many(
+        self,
+        connection: Sync,
+        topic: str,
+        values: Sequence[Value],
+        keys: Sequence[Key | None] | None = None,
+        *,
+        timestamps: Sequence[Time] | None = None,
+        headers: HeadersInput = None,
+        idempotency_keys: Sequence[Key | None] | None = None,
+    ) -> None: ...
+    @overload
+    def put_many(
+        self,
+        connection: Async,
+        topic: str,
+        values: Sequence[Value],
+        keys: Sequence[Key | None] | None = None,
+        *,
+        timestamps: Sequence[Time] | None = None,
+        headers: HeadersInput = None,
+        idempotency_keys: Sequence[Key | None] | None = None,
+    ) -> Coroutine[Any, Any, None]: ...
+    def put_many(
+        self,
+        connection: Sync | Async,
+        topic: str,
+        values: Sequence[Value],
+        keys: Sequence[Key | None] | None = None,
+        *,
+        timestamps: Sequence[Time] | None = None,
+        headers: HeadersInput = None,
+        idempotency_keys: Sequence[Key | None] | None = None,
+    ) -> Coroutine[Any, Any, None] | None:
+        """Store many records in their order, much faster than a loop of ``put``.
+
+        ``keys``, ``timestamps`` and ``idempotency_keys`` have one entry for each value, and ``headers`` apply
+        to every record.
+
+        Raises:
+            InvalidArgumentError, RecordTooLargeError: a record is invalid or too large, so none is stored.
+            DatabaseError: the connection is in autocommit, outside of ``transaction()``.
+        """
+        columns = self._columns(topic, values, keys, headers, idempotency_keys, timestamps)
+        return self._insert(connection, self._put_arrays_sql, columns.as_arrays())
 
     @overload
     def resend(self, connection: Sync, topic: str | None = None) -> int: ...
@@ -123,9 +166,23 @@ class PostgresOutbox(Rows):
     async def _create(self, connection: Async) -> None:
         await connection.execute(self._only.create)
 
-    async def _put(self, connection: Async, row: dict[str, Any]) -> None:
+    def _insert(
+        self, connection: Sync | Async, text: str, parameters: Iterable[Mapping[str, Any]]
+    ) -> Coroutine[Any, Any, None] | None:
+        if is_async(connection):
+            return self._insert_async(connection, text, parameters)
+        check_transaction(plain(connection))
+        for each in parameters:
+            plain(connection).execute(text, each)
+        wake(self._location(connection))  # psycopg reports no commit, so the relay reads often from now on.
+        return None
+
+    async def _insert_async(
+        self, connection: Async, text: str, parameters: Iterable[Mapping[str, Any]]
+    ) -> None:
         await check_transaction_async(connection)
-        await connection.execute(self._put_sql, row)
+        for each in parameters:
+            await connection.execute(text, each)
         wake(self._location(connection))
 
     def _prepare(self, connection: Any) -> None:

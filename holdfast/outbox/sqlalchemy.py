@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any, overload
 
-from holdfast.client.model.encoding import Value
+from holdfast.client.model.encoding import Value, to_column
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.times import Time
 from holdfast.database.errors import DatabaseError
@@ -104,11 +104,70 @@ class SqlAlchemyOutbox(Rows):
         def work(connection: Connection) -> None:
             self._dialect(connection)
             check_transaction(connection)
-            _load_expired_columns(value)
+            _load_expired_columns([value])
             row = self.row(topic, value, key, headers, idempotency_key, timestamp)
             execute(connection, self._put_sql, row)
-            if has_relays():
-                connection.info.setdefault(_WRITTEN, set()).add(self._location(connection))
+            self._wake_after_commit(connection)
+
+        return through(session, work, flush=True)
+
+    @overload
+    def put_many(
+        self,
+        session: Sync,
+        topic: str,
+        values: Sequence[Value],
+        keys: Sequence[Key | None] | None = None,
+        *,
+        timestamps: Sequence[Time] | None = None,
+        headers: HeadersInput = None,
+        idempotency_keys: Sequence[Key | None] | None = None,
+    ) -> None: ...
+    @overload
+    def put_many(
+        self,
+        session: Async,
+        topic: str,
+        values: Sequence[Value],
+        keys: Sequence[Key | None] | None = None,
+        *,
+        timestamps: Sequence[Time] | None = None,
+        headers: HeadersInput = None,
+        idempotency_keys: Sequence[Key | None] | None = None,
+    ) -> Coroutine[Any, Any, None]: ...
+    def put_many(
+        self,
+        session: Sync | Async,
+        topic: str,
+        values: Sequence[Value],
+        keys: Sequence[Key | None] | None = None,
+        *,
+        timestamps: Sequence[Time] | None = None,
+        headers: HeadersInput = None,
+        idempotency_keys: Sequence[Key | None] | None = None,
+    ) -> Coroutine[Any, Any, None] | None:
+        """Store many records in their order, much faster than a loop of ``put``.
+
+        ``keys``, ``timestamps`` and ``idempotency_keys`` have one entry for each value, and ``headers`` apply
+        to every record. The call first flushes the session, as ``put`` does.
+
+        Raises:
+            InvalidArgumentError, RecordTooLargeError: a record is invalid or too large, so none is stored.
+            DatabaseError: the session is in AUTOCOMMIT.
+        """
+
+        def work(connection: Connection) -> None:
+            self._dialect(connection)
+            check_transaction(connection)
+            listed = to_column(values, "values")
+            _load_expired_columns(listed)
+            columns = self._columns(topic, listed, keys, headers, idempotency_keys, timestamps)
+            if connection.dialect.name == "postgresql":
+                for arrays in columns.as_arrays():
+                    execute(connection, self._put_arrays_sql, arrays)
+            elif rows := columns.as_rows():
+                execute(connection, self._put_sql, rows)
+            self._wake_after_commit(connection)
 
         return through(session, work, flush=True)
 
@@ -122,6 +181,10 @@ class SqlAlchemyOutbox(Rows):
 
     def _create(self, connection: Connection) -> None:
         connection.exec_driver_sql(self._dialect(connection).create)
+
+    def _wake_after_commit(self, connection: Connection) -> None:
+        if has_relays():
+            connection.info.setdefault(_WRITTEN, set()).add(self._location(connection))
 
     def _prepare(self, connection: Any) -> None:
         _wake_at_checkins()
@@ -167,13 +230,14 @@ def _wake_at_checkins() -> None:
             wake(location)
 
 
-def _load_expired_columns(value: object) -> None:
-    """Load the columns of a mapped object that a flush or commit has expired, which SQLModel would omit."""
+def _load_expired_columns(values: Sequence[object]) -> None:
+    """Load the columns of mapped objects that a flush or commit has expired, which SQLModel would omit."""
     from sqlalchemy import inspect  # noqa: PLC0415
     from sqlalchemy.orm import InstanceState  # noqa: PLC0415
 
-    state = inspect(value, raiseerr=False)
-    if isinstance(state, InstanceState) and state.persistent:
-        for column in state.mapper.column_attrs:
-            if column.key in state.expired_attributes and not column.deferred:
-                getattr(value, column.key)
+    for value in values:
+        state = inspect(value, raiseerr=False)
+        if isinstance(state, InstanceState) and state.persistent:
+            for column in state.mapper.column_attrs:
+                if column.key in state.expired_attributes and not column.deferred:
+                    getattr(value, column.key)

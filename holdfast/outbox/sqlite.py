@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from holdfast.client.model.encoding import Value
@@ -53,6 +53,30 @@ class SqliteOutbox(Rows):
         row = self.row(topic, value, key, headers, idempotency_key, timestamp)
         change(in_transaction(connection), self._put_sql, row)
         wake(self._location(connection))  # sqlite3 reports no commit, so the relay reads often from now on.
+
+    def put_many(
+        self,
+        connection: sqlite3.Connection,
+        topic: str,
+        values: Sequence[Value],
+        keys: Sequence[Key | None] | None = None,
+        *,
+        timestamps: Sequence[Time] | None = None,
+        headers: HeadersInput = None,
+        idempotency_keys: Sequence[Key | None] | None = None,
+    ) -> None:
+        """Store many records in their order, much faster than a loop of ``put``.
+
+        ``keys``, ``timestamps`` and ``idempotency_keys`` have one entry for each value, and ``headers`` apply
+        to every record.
+
+        Raises:
+            InvalidArgumentError, RecordTooLargeError: a record is invalid or too large, so none is stored.
+            DatabaseError: the connection is in autocommit, outside of a transaction.
+        """
+        columns = self._columns(topic, values, keys, headers, idempotency_keys, timestamps)
+        change(in_transaction(connection), self._put_sql, columns.as_rows())
+        wake(self._location(connection))
 
     def resend(self, connection: sqlite3.Connection, topic: str | None = None) -> int:
         """Queue the set-aside rows again, and return their number. The caller commits."""

@@ -54,7 +54,7 @@ METHODS = {
     },
     "SqliteOutbox": {
         "These methods take a `sqlite3.Connection`, and work as in [PostgresOutbox](#postgresoutbox)": (
-            "put resend"
+            "put put_many resend"
         ),
     },
     "SyncTestBus": {"These methods work as in [TestBus](#testbus), without `await`": "advance settle"},

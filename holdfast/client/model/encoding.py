@@ -78,13 +78,22 @@ def to_values(values: Iterable[Value]) -> Sequence[bytes]:
     Raises:
         InvalidArgumentError: ``values`` is a single value, or a value cannot be encoded.
     """
-    if _is_one(values):
-        raise InvalidArgumentError(
-            f"values must be a sequence with one value for each record, not a {type(values).__qualname__}",
-            metadata={"field": "values"},
-        )
-    column: Any = values if isinstance(values, tuple) else list(values)
+    column = to_column(values, "values")
     return [to_value(value) for value in column] if set(map(type, column)) - {bytes} else column
+
+
+def to_column(given: Iterable[Any], field: str) -> Sequence[Any]:
+    """Copy an argument that has one entry for each record.
+
+    Raises:
+        InvalidArgumentError: the argument is a single value, such as a text.
+    """
+    if _is_one(given):
+        raise InvalidArgumentError(
+            f"{field} must be a sequence with one value for each record, not a {type(given).__qualname__}",
+            metadata={"field": field},
+        )
+    return given if isinstance(given, tuple) else list(given)
 
 
 def _is_one(values: object) -> bool:

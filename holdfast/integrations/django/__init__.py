@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 from holdfast.integrations.extras import needs_extra
 
 with needs_extra("django"):
-    from holdfast.integrations.django.events import publish, resend, subscriber
+    from holdfast.integrations.django.events import publish, publish_many, resend, subscriber
     from holdfast.integrations.django.project import project_client
 
 if TYPE_CHECKING:
     from holdfast import SyncClient
     from holdfast.integrations.django.backend import Backend
 
-__all__ = ["Backend", "publish", "resend", "subscriber"]
+__all__ = ["Backend", "publish", "publish_many", "resend", "subscriber"]
 
 bus: "SyncClient"
 

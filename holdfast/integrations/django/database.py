@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from types import SimpleNamespace
 from typing import Any
 
-from django.db import connections
+from django.db import connections, transaction
 
 from holdfast.database.errors import DatabaseError
 from holdfast.database.styles import for_psycopg
 from holdfast.integrations.django.project import database_alias
+from holdfast.outbox.new_rows import Columns
 from holdfast.outbox.pace import Location, has_relays, wake
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
 
@@ -53,21 +55,41 @@ def wake_relay() -> None:
     wake(Location(TABLE, ""))
 
 
+@contextmanager
+def _putting() -> Iterator[Any]:
+    """Yield this thread's connection to the outbox, and wake the relay once the block's rows commit."""
+    connection = connections[database_alias()]
+    if not connection.in_atomic_block and (others := open_transactions()):
+        raise DatabaseError(
+            f"the open transaction is in the database {others[0].alias!r}, but the outbox is in "
+            f"{connection.alias!r}, so a rollback would not remove the record: see HOLDFAST['DATABASE']"
+        )
+    yield connection
+    # Django refuses `on_commit` in a transaction that the program commits by hand.
+    if has_relays() and (connection.in_atomic_block or connection.get_autocommit()):
+        connection.on_commit(wake_relay)
+
+
 class Outbox(Rows):
     """Keeps the outbox in the project's database."""
 
     def put(self, row: Mapping[str, Any]) -> None:
         """Store a row in this thread's transaction. Outside of one, the row is committed at once."""
-        connection = connections[database_alias()]
-        if not connection.in_atomic_block and (others := open_transactions()):
-            raise DatabaseError(
-                f"the open transaction is in the database {others[0].alias!r}, but the outbox is in "
-                f"{connection.alias!r}, so a rollback would not remove the record: see HOLDFAST['DATABASE']"
-            )
-        execute(connection, self._put_sql, row)
-        # Django refuses `on_commit` in a transaction that the program commits by hand.
-        if has_relays() and (connection.in_atomic_block or connection.get_autocommit()):
-            connection.on_commit(wake_relay)
+        with _putting() as connection:
+            execute(connection, self._put_sql, row)
+
+    def put_many(self, columns: Columns) -> None:
+        """Store rows in this thread's transaction. Outside of one, the rows are committed together."""
+        with (
+            _putting() as connection,
+            transaction.atomic(connection.alias) if connection.get_autocommit() else nullcontext(),
+        ):
+            if connection.vendor == "postgresql":
+                for arrays in columns.as_arrays():
+                    execute(connection, self._put_arrays_sql, arrays)
+            elif rows := columns.as_rows():
+                with connection.cursor() as cursor:
+                    cursor.executemany(for_psycopg(self._put_sql), rows)
 
     def resend(self, topic: str | None) -> int:
         """Return the rows that were set aside to the relay, and count them."""

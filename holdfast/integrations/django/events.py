@@ -52,6 +52,29 @@ def publish(
         _warn_of_no_transaction(topic, sys._getframe(1))
 
 
+def publish_many(
+    topic: str,
+    values: Sequence[object],
+    keys: Sequence[str | bytes | None] | None = None,
+    *,
+    timestamps: Sequence[datetime] | None = None,
+    headers: Mapping[str, str | bytes] | None = None,
+    idempotency_keys: Sequence[str | bytes | None] | None = None,
+) -> None:
+    """Store many records in the outbox in their order, much faster than a loop of ``publish``.
+
+    ``keys``, ``timestamps`` and ``idempotency_keys`` have one entry for each value, and ``headers`` apply to
+    every record. Outside of a transaction, the records commit together, with the warning of ``publish``.
+
+    Raises:
+        InvalidArgumentError: a record is invalid, so none is stored.
+        DatabaseError: a transaction is open only in another database than that of the outbox.
+    """
+    _outbox.put_many(_outbox._columns(topic, values, keys, headers, idempotency_keys, timestamps))
+    if not in_transaction():
+        _warn_of_no_transaction(topic, sys._getframe(1))
+
+
 def publish_task(topic: str, value: str, key: str | bytes | None) -> None:
     """Store a task in the outbox. A task outside of a transaction is usual, and gets no warning."""
     _outbox.put(_outbox.row(topic, value, key, None, None, None))

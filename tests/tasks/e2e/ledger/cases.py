@@ -8,7 +8,7 @@ import pytest
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command, load_command_class
-from django.db import connection, transaction
+from django.db import IntegrityError, connection, transaction
 from django.db.migrations.recorder import MigrationRecorder
 from django.test import TestCase
 from django.utils import timezone
@@ -18,7 +18,7 @@ from holdfast import Context, RejectRecord
 from holdfast.cli.run import command_tree
 from holdfast.errors import FailedPreconditionError, RecordTooLargeError
 from holdfast.inbox import PostgresInbox, SqliteInbox
-from holdfast.integrations.django import bus, project, publish, resend, subscriber
+from holdfast.integrations.django import bus, project, publish, publish_many, resend, subscriber
 from holdfast.integrations.django.framework import task_backends
 from holdfast.integrations.django.relay import ProjectRelay
 from holdfast.integrations.django.tables.models import Inbox, Outbox
@@ -59,6 +59,36 @@ def test_an_event_is_stored_if_and_only_if_its_transaction_commits(django_bus, m
     first = django_bus.records("booked")[0]
     assert (first.key, dict(first.headers)) == (b"k", {"customer": b"ada"})
     assert not Outbox.objects.exists()
+
+
+@with_and_without_commits
+def test_many_events_are_stored_in_order_or_not_at_all(django_bus, mode):
+    texts = ["100% :committed", "NULL", "", '{"a",\\}']
+    with transaction.atomic():
+        publish_many("booked", ["rolled", "back"])
+        transaction.set_rollback(True)
+    with transaction.atomic():
+        publish_many("booked", [])
+        with pytest.raises(RecordTooLargeError):
+            publish_many("booked", ["valid", "invalid"], ["k", LARGE])
+        publish_many("booked", texts, ["k"] * 4, headers={"customer": "ada"})
+    django_bus.settle()
+    assert values(django_bus, "booked") == texts
+    last = django_bus.records("booked")[-1]
+    assert (last.key, dict(last.headers)) == (b"k", {"customer": b"ada"})
+
+
+@pytest.mark.django_db(transaction=True)
+def test_many_events_outside_of_a_transaction_commit_together(caplog):
+    with (
+        patch("holdfast.outbox.new_rows._STATEMENT_ROWS", 1),
+        patch("holdfast.outbox.new_rows._token", side_effect=[b"valid", None]),
+        pytest.raises(IntegrityError),
+    ):
+        publish_many("booked", ["a", "b"])
+    publish_many("booked", ["c", "d"])
+    assert [bytes(row.body) for row in Outbox.objects.order_by("id")] == [b"c", b"d"]
+    assert re.search(r"cases.py:\d+ publishes to 'booked' outside of a transaction", caplog.text)
 
 
 @pytest.mark.django_db(transaction=True)
