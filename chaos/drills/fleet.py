@@ -14,6 +14,7 @@ from typing import NamedTuple
 from holdfast.chaos import disk, released
 from holdfast.chaos.checker.history import Violation
 from holdfast.chaos.drills.curves import Curve
+from holdfast.chaos.drills.fleet_outage import outage
 from holdfast.chaos.drills.load import LoadPlan
 from holdfast.chaos.drills.processors import ProcessorClock
 from holdfast.chaos.drills.scene import Drill, Scene, Target
@@ -26,6 +27,7 @@ from holdfast.chaos.fleet.judge import LAG_SECONDS, judge, judge_elections, repe
 from holdfast.chaos.fleet.ledger import Ledger
 from holdfast.chaos.fleet.old_keys import count_forgotten, store_keys
 from holdfast.chaos.fleet.on_holdfast import create_topics
+from holdfast.chaos.fleet.recovery import drain, recovery_seconds
 from holdfast.chaos.fleet.shape import Shape
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import DeadlineExceededError
@@ -91,12 +93,13 @@ STEPS = {
     "restart": _Step(_restart, 1),
     "kill": _Step(_kill, 1),
     "freeze": _Step(_freeze, 1),
+    "outage": _Step(outage, 1),
 }
 
 
 class FleetDrill(Drill):
     name = "fleet"
-    summary = "600 members of 200 groups go through a deploy, a rolling restart, a killed and a frozen leader"
+    summary = "600 members of 200 groups go through a deploy, three kinds of changes of leader, and an outage"
     needs = frozenset({"local"})
     plan = LoadPlan(singles=1, single_rate=2.0, bursts=0, impatient=0, members=1, replayers=0)
     limit_seconds = None
@@ -178,7 +181,7 @@ class FleetDrill(Drill):
         for name in self._steps:
             began = time.monotonic()
             await STEPS[name].run(scene, fleet)
-            await fleet.catch_up()
+            await drain(fleet.catch_up)
             await scene.settle(_CALM_SECONDS)
             self._periods[name] = began, time.monotonic()
             scene.say(f"{name}: the fleet has caught up")
@@ -202,8 +205,10 @@ class FleetDrill(Drill):
             "repeated_jobs": sum(bool(event.job_seconds) for event in repeated),
             "running_jobs": min(jobs, default=0),
         }
-        for name, period in self._periods.items():
-            scene.facts[f"{name}_delay_s"] = round(max((s for _, s in ledger.delays(*period)), default=0), 1)
+        for name, (began, ended) in self._periods.items():
+            delays = ledger.delays(began, ended)
+            scene.facts[f"{name}_delay_s"] = round(max((s for _, s in delays), default=0), 1)
+            scene.facts[f"{name}_recovery_s"] = round(recovery_seconds(delays, began), 1)
         scene.facts["client_lag_s"] = round(ledger.longest_lag(), 2)
         delays = sorted((due - zero, seconds) for due, seconds in ledger.delays())
         lags = sorted((lag.at - zero, lag.seconds) for lag in ledger.lags)

@@ -37,10 +37,12 @@ class Fleet:
 
     Attributes:
         ledger: gets the clients' notes.
+        rate: the events a second that are being published.
     """
 
     def __init__(self, shape: Shape, processes: Sequence[Process], log: Path) -> None:
         self.ledger = Ledger(shape)
+        self.rate = 0.0
         self.pids = [process.pid for process in processes]
         self._processes, self._log = processes, log
         self._workers, self._version = list(range(len(shape.workers))), 1
@@ -50,13 +52,22 @@ class Fleet:
     async def start(self) -> None:
         """Start all clients, and wait until each group has handled a first event."""
         await self._order(messages.StartWorkers(self._workers, self._version))
-        await self._order(messages.AwaitMembers())
+        await self.await_members()
         await self._order(messages.StartPublishers())
         await self.catch_up()
 
-    async def set_rate(self, rate: float) -> None:
-        """Publish this many events a second from now on, not counting the jobs."""
-        await self._order(messages.SetRate(rate))
+    async def set_rate(self, rate: float, *, to_outboxes: bool = False) -> None:
+        """Publish this many events a second from now on, not counting the jobs.
+
+        Args:
+            to_outboxes: all publishers commit these events to outboxes, and so need no broker.
+        """
+        self.rate = rate
+        await self._order(messages.SetRate(rate, to_outboxes))
+
+    async def await_members(self) -> None:
+        """Wait until each worker is in all its groups."""
+        await self._order(messages.AwaitMembers())
 
     async def start_jobs(self) -> None:
         """Keep most members of the jobs' groups busy from now on."""
@@ -67,7 +78,7 @@ class Fleet:
         for wave in range(_WAVES):
             numbers = self._workers[wave::_WAVES]
             await self._order(messages.StartWorkers(numbers, self._version + 1))
-            await self._order(messages.AwaitMembers())
+            await self.await_members()
             await self._order(messages.StopWorkers(numbers, self._version, grace))
         self._version += 1
 
@@ -91,7 +102,7 @@ class Fleet:
                     f"{len(left)} events have waited in vain for {_STALL_SECONDS:g} s, such as {left[0]}"
                 )
             await asyncio.sleep(_POLL_SECONDS)
-        await self._order(messages.AwaitMembers())
+        await self.await_members()
 
     async def finish(self) -> None:
         """Publish nothing more, cut the jobs short, and wait until everything is handled."""

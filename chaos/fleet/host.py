@@ -14,7 +14,7 @@ import sys
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 import uvloop
@@ -81,6 +81,14 @@ class Publisher(Protocol):
 
     async def publish(self, topic: str, key: str, value: bytes) -> None:
         """Return when the event is durable. Events of one key keep the order of these calls."""
+
+
+@runtime_checkable
+class Gatherer(Protocol):
+    """Is a publisher that can accept events while all brokers are down."""
+
+    def gather(self, topic: str, key: str, value: bytes) -> None:
+        """Commit an event to an outbox, whose relay publishes it when it can."""
 
 
 class Clients(Protocol):
@@ -150,8 +158,9 @@ class Host:
                     await asyncio.sleep(_TICK_SECONDS)
             case messages.AwaitPublishes():
                 await _all_ended(list(self._publishes))
-            case messages.SetRate(rate):
-                self._set_flow("events", rate, self._draw_event, time.monotonic())
+            case messages.SetRate(rate, to_outboxes):
+                draw = self._draw_gathered_event if to_outboxes else self._draw_event
+                self._set_flow("events", rate, draw, time.monotonic())
             case messages.SetJobs(flowing):
                 (self._jobs_are_over.clear if flowing else self._jobs_are_over.set)()
                 mean_seconds = sum(_JOB_SECONDS) / 2
@@ -198,13 +207,23 @@ class Host:
         key = f"{feed.publisher}-{self._random.randrange(_KEYS_OF_FEED)}"
         return Event(feed.topic, key, next(self._numbers), due, fails=self._random.random() < _FAILING_SHARE)
 
+    def _draw_gathered_event(self, feed: Feed, due: float) -> Event:
+        event = self._draw_event(feed, due)
+        # These events need their own keys, because a direct publish overtakes the rows of an outbox.
+        return msgspec.structs.replace(event, key=f"{event.key}-gathered", is_gathered=True)
+
     def _draw_job(self, feed: Feed, due: float) -> Event:
         number, seconds = next(self._numbers), self._random.uniform(*_JOB_SECONDS)
         return Event(feed.topic, f"{feed.publisher}-{number}", number, due, job_seconds=seconds)
 
     async def _publish(self, feed: Feed, event: Event) -> None:
         value = msgspec.json.encode(event).ljust(_VALUE_BYTES)
-        await self._publishers[feed.publisher].publish(event.topic, event.key, value)
+        publisher = self._publishers[feed.publisher]
+        if event.is_gathered:
+            assert isinstance(publisher, Gatherer), "this system has no outbox"
+            publisher.gather(event.topic, event.key, value)
+        else:
+            await publisher.publish(event.topic, event.key, value)
         self._notes.append(event)
 
     def _handler(self, worker: str) -> Handle:

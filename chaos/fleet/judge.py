@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import pairwise
@@ -17,8 +18,16 @@ LAG_SECONDS = 1.0
 _ROUNDING_SECONDS = 0.01
 #: A machine that starves its processes can cause these violations. It can never lose or reorder a record.
 _EFFECTS_OF_STARVATION = frozenset(
-    {"clients-keep-up", "client-failed", "jobs-are-running", "needless-election", "repeated-call"}
+    {
+        "clients-keep-up",
+        "client-failed",
+        "expelled-member",
+        "jobs-are-running",
+        "needless-election",
+        "repeated-call",
+    }
 )
+_EXPULSION = re.compile(r"expelled \d+ members? that [^;]*")
 
 
 def judge(ledger: Ledger) -> list[Violation]:
@@ -50,6 +59,11 @@ def judge_elections(step: str, needed: int, terms: Collection[int]) -> list[Viol
     """
     detail = f"the step {step} needs {needed}, but the terms {sorted(terms)} got leaders"
     return [Violation("needless-election", detail)] if len(terms) > needed else []
+
+
+def judge_expulsions(node: str, log: str) -> list[Violation]:
+    """Return a violation for each line in which a broker reports expelled members, as all are healthy."""
+    return [Violation("expelled-member", f"{node} {words}") for words in _EXPULSION.findall(log)]
 
 
 def starvation_explains(broken: Collection[str]) -> bool:

@@ -62,9 +62,10 @@ class AwaitPublishes(_Message, frozen=True):
 
 
 class SetRate(_Message, frozen=True):
-    """Sets the events a second of the whole fleet."""
+    """Sets the events a second of the whole fleet, and whether all publishers commit them to outboxes."""
 
     rate: float
+    to_outboxes: bool = False
 
 
 class SetJobs(_Message, frozen=True):
@@ -84,6 +85,7 @@ class Event(_Message, frozen=True):
         due: when the event was to be published, so that a late publisher adds to the event's delay.
         job_seconds: how long its call takes if it is a job, and otherwise 0.
         fails: its first attempt fails in each group.
+        is_gathered: it passes through an outbox, even if its publisher usually has none.
     """
 
     topic: str
@@ -92,6 +94,7 @@ class Event(_Message, frozen=True):
     due: float
     job_seconds: float = 0.0
     fails: bool = False
+    is_gathered: bool = False
 
 
 class Call(_Message, frozen=True):

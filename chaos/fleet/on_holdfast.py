@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections.abc import Sequence
+from functools import cached_property
 from pathlib import Path
 
 import grpc
@@ -59,47 +60,55 @@ class Worker:
 
 
 class Publisher:
-    """Publishes each event with a call of its own."""
+    """Publishes each event with a call of its own. It gets an outbox in SQLite when it first needs one."""
+
+    #: At the default pace, the idle relays of all publishers would take the processors from the brokers.
+    _poll_seconds: float | None = 0.5
 
     def __init__(self, plan: Plan, number: int) -> None:
         self._bus = holdfast.connect(plan.endpoints, name=f"p{number}")
         self._has_keys = plan.has_keys
+        self._path = Path(plan.directory, f"outbox-{number}.db")
+        self._outbox, self._has_outbox = SqliteOutbox(), asyncio.Event()
 
     async def connect(self) -> None:
         await self._bus.start()
 
     async def run(self) -> None:
-        """Return at once, because the client runs its own tasks."""
+        await self._has_outbox.wait()
+        await Relay(self._bus, self._outbox, self._open, poll=self._poll_seconds).run()
 
     async def publish(self, topic: str, key: str, value: bytes) -> None:
         await self._bus.publish(
             topic, value, key=key, idempotency_key=outbox_key() if self._has_keys else None
         )
 
-
-class OutboxPublisher(Publisher):
-    """Commits each event to an outbox in SQLite, and runs that outbox's relay."""
-
-    def __init__(self, plan: Plan, number: int) -> None:
-        super().__init__(plan, number)
-        self._path = Path(plan.directory, f"outbox-{number}.db")
-        self._outbox, self._database = SqliteOutbox(), self._open()
+    def gather(self, topic: str, key: str, value: bytes) -> None:
         with self._database:
-            self._outbox.create(self._database)
+            self._outbox.put(self._database, topic, value, key=key)
+        self._has_outbox.set()
+
+    @cached_property
+    def _database(self) -> sqlite3.Connection:
+        with self._open() as database:
+            self._outbox.create(database)
+        return database
 
     def _open(self) -> sqlite3.Connection:
         database = sqlite3.connect(self._path)
-        database.execute("PRAGMA journal_mode=WAL")
         # A real database has its own disk, and its fsyncs would not block the loop of other services.
         database.execute("PRAGMA synchronous=OFF")
+        database.execute("PRAGMA journal_mode=WAL")
         return database
 
-    async def run(self) -> None:
-        await Relay(self._bus, self._outbox, self._open).run()
+
+class OutboxPublisher(Publisher):
+    """Commits every event to its outbox, whose relay runs at the default pace."""
+
+    _poll_seconds = None
 
     async def publish(self, topic: str, key: str, value: bytes) -> None:
-        with self._database:
-            self._outbox.put(self._database, topic, value, key=key)
+        self.gather(topic, key, value)
 
 
 class Clients:

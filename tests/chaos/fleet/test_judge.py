@@ -2,10 +2,18 @@
 
 import pytest
 
-from holdfast.chaos.fleet.judge import judge, judge_elections, judge_upgrade, starvation_explains
+from holdfast.chaos.fleet.judge import (
+    judge,
+    judge_elections,
+    judge_expulsions,
+    judge_upgrade,
+    starvation_explains,
+)
 from holdfast.chaos.fleet.ledger import Ledger
 from holdfast.chaos.fleet.messages import Call, Event, Failure, Lag, Stopping
 from holdfast.chaos.fleet.shape import Shape
+from holdfast.cluster.delivery.events import MembersExpelled
+from holdfast.rpc.telemetry.member_log import MemberLog
 
 SHAPE = Shape(topics=2, groups=6, members=12, publishers=1)
 TOPIC = "events-1"
@@ -123,6 +131,16 @@ def test_an_error_of_a_client_is_a_violation():
 def test_each_further_leader_is_a_needless_election(needed, terms):
     assert [each.promise for each in judge_elections("step", needed, terms)] == ["needless-election"]
     assert judge_elections("step", needed + 1, terms) == []
+
+
+@pytest.mark.parametrize("members", [1, 34])
+def test_an_expulsion_in_a_brokers_own_words_is_a_violation(caplog, members):
+    log = MemberLog()
+    log.hear(MembersExpelled("billing", members))
+    log.look(0)
+    [found] = judge_expulsions("n2", caplog.text)
+    assert found.promise == "expelled-member"
+    assert f"{members} of billing" in found.detail
 
 
 def test_a_delay_lasts_from_the_due_time_to_the_first_call_and_jobs_have_none():
