@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -70,6 +71,8 @@ class _Item:
     deadline: float
     timeout: float
     priority: Any
+    #: The records of one block of ``together`` share this mark. They are sent whole and alone, or not at all.
+    whole: object = None
 
 
 @dataclass(eq=False, slots=True)
@@ -112,6 +115,8 @@ class KeyedProducer:
         lanes.in_flight.append(self._has_in_flight)
         self._fails_at_once = options.when_refused == "fail"
         self._closed = False
+        #: The records of the open block of ``together``, by their topic.
+        self._gathered: dict[str, list[_Item]] = {}
 
     @property
     def waiting(self) -> int:
@@ -178,20 +183,56 @@ class KeyedProducer:
                 metadata={"size": str(size), "limit": str(MAX_RECORD_BYTES)},
             )
         future: AckFuture = self._loop.create_future()
-        try:
-            if self._fails_at_once and (refusal := lane.pauses.refusal(topic)) is not None:
-                raise refusal
-            lane.buffer.check(size, topic)
-        except OverloadedError as error:
-            future.set_exception(error)
-            return future
+        gathered = self._gathered.get(topic)
+        if gathered is None:
+            try:
+                self._check_room(topic, lane, size)
+            except OverloadedError as error:
+                future.set_exception(error)
+                return future
         wait = to_seconds(timeout, self._options.delivery_timeout)
         patience = max(wait, self._options.delivery_timeout)
         item = _Item(record, token, future, size, self._loop.time() + patience, patience, priority)
         because = partial(self._lanes.because, topic, lane.buffer)
         self._expiry.watch(future, wait if wait < patience else wait + _LAST_WORD, because)
-        self._enqueue(topic, lane, item)
+        if gathered is None:
+            self._enqueue(topic, lane, item)
+        else:
+            gathered.append(item)
         return future
+
+    def _check_room(self, topic: str, lane: Lane, size: int) -> None:
+        if self._fails_at_once and (refusal := lane.pauses.refusal(topic)) is not None:
+            raise refusal
+        lane.buffer.check(size, topic)
+
+    @contextmanager
+    def together(self, topic: str) -> Iterator[None]:
+        """Send a block's records of this topic as one request, which the brokers store whole or not at all.
+
+        The request is never divided, and carries no other records. So the caller limits its size, and sends
+        less after a refusal or a timeout. The block must not await, nor name a priority or a timeout. If it
+        raises an exception, nothing is sent, and its futures are cancelled.
+
+        Raises:
+            OverloadedError: the client has no room for all the records, so it sends none.
+        """
+        lane = self._lanes.of(topic)
+        items = self._gathered[topic] = []
+        try:
+            yield
+            self._check_room(topic, lane, sum(item.size for item in items))
+        except BaseException:
+            for item in items:
+                item.future.cancel()
+            raise
+        finally:
+            del self._gathered[topic]
+        mark = object()
+        for item in items:
+            # With deadlines of their own, the first records could expire while the others are still sent.
+            item.whole, item.deadline = mark, items[0].deadline
+            self._enqueue(topic, lane, item)
 
     async def flush(self) -> None:
         """Wait until everything handed in is settled."""
@@ -323,11 +364,7 @@ class KeyedProducer:
         """Take the records for the next request, and fail those whose deadline has passed."""
         items = queue.under_way
         waiting, now, size = queue.waiting, self._loop.time(), 0
-        while waiting and len(items) < MAX_RECORDS:
-            if items and size + waiting[0].size > self._options.batch_bytes:
-                break
-            if items and waiting[0].priority != items[0].priority:
-                break
+        while waiting and (not items or self._may_join(items, size, waiting[0])):
             item = waiting.popleft()
             if item.deadline <= now:
                 late = f"topic {queue.topic}: not acknowledged within {item.timeout:g} s; nothing was stored"
@@ -337,6 +374,16 @@ class KeyedProducer:
             size += item.size
             items.append(item)
         return items
+
+    def _may_join(self, items: Sequence[_Item], size: int, following: _Item) -> bool:
+        """Tell whether a record belongs into the request that has these records and bytes so far."""
+        if items[0].whole is not None or following.whole is not None:
+            return following.whole is items[0].whole
+        return (
+            len(items) < MAX_RECORDS
+            and size + following.size <= self._options.batch_bytes
+            and following.priority == items[0].priority
+        )
 
     async def _send(self, queue: _Queue, items: Sequence[_Item], window: float) -> None:
         """Publish these, and settle them."""
@@ -361,7 +408,7 @@ class KeyedProducer:
             if len(response.positions) != len(items):
                 raise InternalError(f"{len(response.positions)} positions for {len(items)} records")
         except InvalidArgumentError as error:
-            if len(items) > 1:
+            if len(items) > 1 and items[0].whole is None:
                 # The broker does not say which record it refuses, so each half is sent separately.
                 middle = len(items) // 2
                 await self._send(queue, items[:middle], window)
