@@ -19,7 +19,7 @@ from typing import NamedTuple
 _SHARE = 0.03
 _SHORTEST_SECONDS, _LONGEST_SECONDS = 0.01, 0.09
 #: A read is slow if it passes over many rows, such as the deleted ones that a long transaction keeps. Its
-#: *excess* is what it takes beyond a round trip and these seconds: for any read, for a row and for a byte.
+#: *excess* is what it takes beyond its round trips and these seconds: for any read, for a row and for a byte.
 _PER_READ, _PER_ROW, _PER_BYTE = 0.002, 50e-6, 50e-9
 #: The relay then rests for this multiple of the excess, up to the limit: 0.21 s after reads of 23 ms.
 _REST_FACTOR, _LONGEST_REST = 10, 1.0
@@ -68,8 +68,8 @@ class Pace:
         self._rows_at = -math.inf
         self._read_at = self._round_trip_at = -math.inf
         self._round_trip = 0.0
-        #: The excess of the latest reads, each still with its round trip.
-        self._excess = deque([0.0] * _READS, maxlen=_READS)
+        #: The excess of each of the latest reads, still with its round trips, and the number of those.
+        self._reads = deque([(0.0, 0)] * _READS, maxlen=_READS)
         _listening[self] = location
 
     @property
@@ -80,12 +80,14 @@ class Pace:
     @property
     def rest(self) -> float:
         """Return the seconds to wait after any read, even if there is news of rows."""
-        return min(max(0.0, _REST_FACTOR * (min(self._excess) - self._round_trip)), _LONGEST_REST)
+        excess = min(seconds - trips * self._round_trip for seconds, trips in self._reads)
+        return min(max(0.0, _REST_FACTOR * excess), _LONGEST_REST)
 
     @property
     def needs_round_trip(self) -> bool:
         """Tell whether the relay must time a trivial statement, to judge its reads."""
-        return min(self._excess) > 0 and self.loop.time() >= self._round_trip_at + _ROUND_TRIP_EVERY
+        seem_slow = all(seconds > 0 for seconds, _ in self._reads)
+        return seem_slow and self.loop.time() >= self._round_trip_at + _ROUND_TRIP_EVERY
 
     @contextmanager
     def timing_round_trip(self) -> Iterator[None]:
@@ -100,10 +102,10 @@ class Pace:
         if self.woken.done():
             self.woken = self.loop.create_future()
 
-    def end_read(self, rows: int, size: int, *, is_full: bool) -> None:
+    def end_read(self, rows: int, size: int, *, statements: int, is_full: bool) -> None:
         """Note a read's rows and their bytes. A full read shows a backlog, which allows no rest."""
         usual = _PER_READ + _PER_ROW * rows + _PER_BYTE * size
-        self._excess.append(0.0 if is_full else self.loop.time() - self._read_at - usual)
+        self._reads.append((0.0 if is_full else self.loop.time() - self._read_at - usual, statements))
         if rows:
             self.note_rows()
 

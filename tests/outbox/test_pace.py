@@ -55,7 +55,7 @@ async def relaying(outbox, **options):
         if isinstance(outbox, Slow) and arguments:
             await outbox.delay(arguments[1])
         result = function(*arguments)
-        await asyncio.sleep(0)
+        await asyncio.sleep(vars(outbox).pop("travelled", 0))
         return result
 
     asyncio.get_running_loop().run_in_executor = at_once
@@ -154,3 +154,23 @@ async def test_two_stalled_reads_cause_no_rest():
         await asyncio.sleep(1.5)
         outbox.read = 0
         assert max(await outbox.pauses(2)) < 0.1
+
+
+class Distant(Timed):
+    """Makes each query take a round trip of 30 ms."""
+
+    travelled = 0.0
+
+    def _query(self, *arguments):
+        self.travelled += 0.03
+        return super()._query(*arguments)
+
+
+@pytest.mark.parametrize(("strict_order", "read"), [(False, 0.03), (True, 0.06)])
+@in_virtual_time
+async def test_a_distant_database_causes_no_rest_while_events_flow(strict_order, read):
+    async with relaying(outbox := Distant(), strict_order=strict_order) as (_, database):
+        for hundredth in range(200):
+            asyncio.get_running_loop().call_later(hundredth / 100, outbox.put, database, "t", b"a")
+        # One pause also has the statement that times a round trip.
+        assert set(await outbox.pauses(2)) == {read, round(read + 0.03, 2)}
