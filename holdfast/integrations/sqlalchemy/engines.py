@@ -25,7 +25,12 @@ def connect_anew(engine: Engine) -> Connection:
     if engine.dialect.name != "postgresql":
         return engine.connect()
     pool = engine.pool.recreate()
-    connection = Connection(engine, pool.connect())
+    try:
+        opened = pool.connect()
+    except engine.dialect.loaded_dbapi.Error as error:
+        # `Engine.connect` does the same. It fires `handle_error`, where programs renew their credentials.
+        Connection._handle_dbapi_exception_noconnection(error, engine.dialect, engine)
+    connection = Connection(engine, opened)
     # The pool keeps no connection that is returned to it.
     event.listen(pool, "checkin", lambda _, entry: entry.close())
     return connection
