@@ -68,6 +68,17 @@ def _check_status(connection: Sync | Async) -> None:
         raise no_transaction("call it within `with connection.transaction():`")
 
 
+def return_to_pool(connection: Any) -> None:
+    """Let psycopg's pool replace a connection that it has lent, and that is now closed.
+
+    By default, that pool does not notice a ``close``, and keeps the connection's place empty for good. An
+    open connection is never returned, because the program may still use it, or return it a second time.
+    """
+    pool: Any = getattr(connection, "_pool", None)
+    if hasattr(pool, "putconn") and connection.closed:
+        pool.putconn(connection)
+
+
 def tuple_rows() -> Any:
     """Return the row factory for tuples, because the connection's owner may have set another one."""
     from psycopg.rows import tuple_row  # noqa: PLC0415

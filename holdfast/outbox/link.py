@@ -15,6 +15,7 @@ from holdfast.client.telemetry.long_waits import reporting_wait
 from holdfast.common.daemon_thread import DaemonThread
 from holdfast.common.tasks import retrieve_exception
 from holdfast.database.errors import DatabaseError
+from holdfast.database.postgres import return_to_pool
 from holdfast.database.sockets import SilenceLimit
 from holdfast.database.untraced import untraced
 from holdfast.outbox.rows import Rows
@@ -129,6 +130,8 @@ class Link:
             await self._run(self._close)
 
     def _close(self, connection: Any) -> None:
+        # A pool may hand the connection to another attempt before `close` returns.
+        self.connection = None
         try:
             if self._limit is not None:
                 self._limit.lift()
@@ -140,7 +143,8 @@ class Link:
             logger.debug("outbox %s: closing: %s", self._outbox.table, describe(error))
         finally:
             self._outbox._own_settings.pop(id(connection), None)
-            self.connection = self._limit = None
+            self._limit = None
+            return_to_pool(connection)
 
     def _close_late(self) -> None:
         """Close the connection in its thread, whenever the call that hangs there has ended."""

@@ -106,7 +106,7 @@ async def test_a_relay_of_psycopg_resumes(site, proxy):
 @pytest.mark.parametrize("driver", ["psycopg"])
 async def test_a_relay_resumes_with_a_full_pool_of_psycopg(site, proxy):
     dsn = f"host=127.0.0.1 port={proxy.port} user=holdfast dbname=postgres"
-    with ConnectionPool(dsn, min_size=6, check=ConnectionPool.check_connection, close_returns=True) as pool:
+    with ConnectionPool(dsn, min_size=6, check=ConnectionPool.check_connection) as pool:
         pool.wait()
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("holdfast.outbox.link._ATTEMPT_PAUSES", (60,))  # No second attempt can help.
