@@ -5,6 +5,6 @@ from __future__ import annotations
 import re
 
 
-def for_psycopg(text: str) -> str:
-    """Rewrite parameters from ``:name`` to psycopg's ``%(name)s``."""
-    return re.sub(r":(\w+)", r"%(\1)s", text)
+def for_psycopg(text: str, *, binary: bool = False) -> str:
+    """Rewrite parameters from ``:name`` to psycopg's ``%(name)s``, or to the binary ``%(name)b``."""
+    return re.sub(r":(\w+)", r"%(\1)b" if binary else r"%(\1)s", text)

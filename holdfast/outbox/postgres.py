@@ -41,7 +41,8 @@ class PostgresOutbox(Rows):
         super().__init__(table=table)
         self._only = dialect_for_postgres(table)
         self._put_sql = for_psycopg(self._put_sql)
-        self._put_arrays_sql = for_psycopg(self._put_arrays_sql)
+        # By default psycopg sends an array as text, and escaping it would take most of the time.
+        self._put_arrays_sql = for_psycopg(self._put_arrays_sql, binary=True)
         self._resend_sql = for_psycopg(self._resend_sql)
 
     @overload

@@ -91,6 +91,12 @@ async def test_a_plain_outbox_stores_all_rows_in_order_or_none(site, request):
         await done(db.close())
 
 
+@pytest.mark.parametrize("driver", ["psycopg"])
+async def test_a_connection_that_binds_on_the_client_stores_the_same_rows(site, postgres):
+    with psycopg.connect(postgres.dsn, cursor_factory=psycopg.ClientCursor) as db:
+        await check_put_many(site, PostgresOutbox(), db)
+
+
 @pytest.mark.parametrize(
     ("wrong", "field"),
     [
