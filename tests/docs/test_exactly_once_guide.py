@@ -14,6 +14,7 @@ import holdfast
 from holdfast.inbox import SqlAlchemyInbox
 from holdfast.integrations.sqlalchemy import Database
 from holdfast.testing import TestBus
+from tests.docs.guide import run_block
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 GUIDE = (DOCS / "build/exactly-once.md").read_text() + (DOCS / "operate/upgrading.md").read_text()
@@ -83,3 +84,11 @@ async def test_the_transaction_publishes_a_receipt():
         await test.publish("invoices", b"12.30", "customer-7")
         await test.settle()
         assert [each[3:5] for each in test.records("receipts")] == [(b"customer-7", b"paid 12.30")]
+
+
+async def test_many_events_are_put_in_order(sessions):
+    database = Database(sessions, Base.metadata)
+    await run_block(BLOCKS["many"], sessions=sessions, database=database, chunks=["b", "a"], document_id=7)
+    async with sessions() as db:
+        rows = await db.execute(text("SELECT rkey, body FROM holdfast_outbox ORDER BY id"))
+        assert rows.all() == [(b"7", b"b"), (b"7", b"a")]
