@@ -1,0 +1,1 @@
+"""Parses and translates uploaded documents in a pipeline of jobs: `python -m documents`."""
