@@ -1,6 +1,9 @@
 """The examples of the guide to retries do what the page says."""
 
 import json
+import re
+from collections import Counter
+from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
@@ -40,6 +43,22 @@ async def test_the_policy_for_a_day_ends_after_about_24_hours(client, test):
     for hours, letters in ((23, 0), (2, 1)):
         await test.advance(hours * 3_600)
         assert len(test.dead_letters("orders.dead")) == letters
+
+
+async def test_the_outcome_for_a_429_makes_no_dead_letter(client, test):
+    page = (Path(__file__).resolve().parents[2] / "docs" / PAGE).read_text()
+    outcome, accepted = re.search(r"\b429\b[^|]*\| `(\w+)\(", page)[1], Counter()
+
+    @test.subscriber("orders", group="billing", ordering="none", retry=Retry(attempts=2), dead_letter="dead")
+    async def bill(order: dict) -> None:
+        if accepted[period := test.clock.time() // 10] == 2:
+            raise getattr(holdfast, outcome)(10)
+        accepted[period] += 1
+
+    for _ in range(10):
+        await test.publish("orders", {})
+    await test.advance(60)
+    assert (accepted.total(), test.dead_letters("dead")) == (10, [])
 
 
 async def test_fatal_and_classify_choose_the_outcome(client, test):
