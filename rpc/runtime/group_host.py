@@ -29,6 +29,7 @@ from holdfast.errors import HoldfastError, NoLeaderError
 from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import Caller
+from holdfast.rpc.runtime.returns import Returns
 from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -95,6 +96,7 @@ class GroupHost:
         #: This is called with a group's name before the group is deleted.
         self.dismiss_receivers: Callable[[str], Awaitable[None]] | None = None
         self._topics_index = bridge.progress.topics_index
+        self.returns = Returns(store, bridge)
         cache = BatchCache(settings.batch_cache_bytes)
         self.live = LiveGroups(
             term,
@@ -130,6 +132,7 @@ class GroupHost:
         self._bridge.inform(None)
         self._bridge.follow_groups(None)
         self.live.end_all(error)
+        self.returns.end(error)
         self._alarm.cancel()
         for task in self._waits:
             task.cancel()
