@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import socket
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from types import SimpleNamespace
@@ -51,19 +51,20 @@ OPTIONS: tuple[tuple[str, int], ...] = (
 )
 
 #: An overloaded broker still answers these methods. Members' acks and heartbeats are not listed, because they
-#: use streams that are already open.
-URGENT = (
-    "/holdfast.v1.Cluster/GetStatus",
-    "/holdfast.v1.EventBus/Settle",
-    "/holdfast.v1.EventBus/Receive",  # Most callers send their acks with this method.
-    "/holdfast.v1.EventBus/Transact",
-    "/holdfast.v1.EventBus/TransactMany",
-    "/grpc.health.v1.Health/Check",
+#: use streams that are already open. The server starts so many calls of each method at once. Keep the sum
+#: low, because grpcio visits every such place whenever it starts a call.
+URGENT = {
+    "/holdfast.v1.EventBus/Settle": 3,
+    "/holdfast.v1.EventBus/Receive": 4,  # Most callers send their acks with this method.
+    "/holdfast.v1.EventBus/Transact": 3,
+    "/holdfast.v1.EventBus/TransactMany": 3,
+    "/grpc.health.v1.Health/Check": 1,
     # Clients need these methods to continue at a new leader.
-    "/holdfast.v1.Topics/GetTopic",
-    "/holdfast.v1.EventBus/PublishStream",
-    "/holdfast.v1.EventBus/Subscribe",
-)
+    "/holdfast.v1.Cluster/GetStatus": 16,
+    "/holdfast.v1.Topics/GetTopic": 3,
+    "/holdfast.v1.EventBus/PublishStream": 12,
+    "/holdfast.v1.EventBus/Subscribe": 64,
+}
 
 
 def create(read_ahead_bytes: int = Limits().read_ahead_bytes, *, ports: int = 1) -> grpc.aio.Server:
@@ -82,7 +83,7 @@ def create(read_ahead_bytes: int = Limits().read_ahead_bytes, *, ports: int = 1)
     return call_intake.server((*OPTIONS, most, *window))
 
 
-def queue_apart(server: grpc.aio.Server, handlers: Iterable[Any], paths: Iterable[str] = URGENT) -> None:
+def queue_apart(server: grpc.aio.Server, handlers: Iterable[Any], paths: Mapping[str, int] = URGENT) -> None:
     """Give each of these methods its own queue of calls. Call this before the server starts.
 
     gRPC takes a new call out of a queue in about five turns of the event loop. With much to do in each turn,
@@ -90,15 +91,17 @@ def queue_apart(server: grpc.aio.Server, handlers: Iterable[Any], paths: Iterabl
 
     Args:
         handlers: the generic handlers that serve these methods.
+        paths: maps each method to the number of its calls that start at once.
     """
     known = list(handlers)
-    for path in paths:
+    for path, at_once in paths.items():
         found = (handler.service(SimpleNamespace(method=path, invocation_metadata=())) for handler in known)
         method = next((each for each in found if each is not None), None)
         if method is not None:
             _, service, name = path.split("/")
+            methods = dict.fromkeys(call_intake.names(name, at_once), method)
             # gRPC's type stubs lack this method.
-            server.add_registered_method_handlers(service, {name: method})  # type: ignore[attr-defined]
+            server.add_registered_method_handlers(service, methods)  # type: ignore[attr-defined]
 
 
 def bind(server: grpc.aio.Server, address: Address) -> Address:

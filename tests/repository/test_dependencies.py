@@ -27,9 +27,18 @@ WITH_SQLALCHEMY = [
     "--ignore=tests/database/e2e",
     "tests/outbox/test_sqlalchemy_sessions.py",
 ]
+#: These files test each of our changes to grpcio's private parts.
+WITH_GRPCIO = [
+    "tests/broker/e2e/test_grpc_leak.py",
+    "tests/broker/process/test_grpc_wakeups.py",
+    "tests/broker/process/test_logs.py",
+    "tests/broker/process/test_server.py",
+    "tests/client/e2e/test_programs.py",
+    "tests/handlers/e2e/test_child_processes.py",
+]
 #: These tests run again on the newest release of a package whose private or experimental parts we use.
 ON_THE_NEWEST = {
-    "grpcio": ["tests/client/e2e/test_programs.py", "tests/handlers/e2e/test_child_processes.py"],
+    "grpcio": WITH_GRPCIO,
     "jsonschema-rs": ["tests/schemas", "--ignore=tests/schemas/e2e", "-m", "not release"],
     "sqlalchemy": WITH_SQLALCHEMY,
     # If the driver's tests were not collected, pytest would fail for lack of a match.
@@ -78,6 +87,14 @@ def test_holdfast_works_on_the_newest_release(package, tmp_path):
     run_with(package, ON_THE_NEWEST[package], tmp_path)
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="the lowest version has no wheel for this Python")
+def test_holdfast_works_on_the_lowest_grpcio(tmp_path):
+    ranges = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    # The generated code in grpcio's other packages refuses an older grpcio.
+    lowest = [each.replace(">=", "==") for each in ranges if each.startswith("grpcio")]
+    run_with(" ".join(lowest), WITH_GRPCIO, tmp_path)
+
+
 def test_holdfast_works_on_the_lowest_sqlalchemy(tmp_path):
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     (allowed,) = extras["sqlalchemy"]
@@ -118,10 +135,10 @@ def test_brokers_on_the_lowest_and_the_newest_dependencies_compute_the_same_hash
         cluster.kill_all()
 
 
-def run_with(requirement, tests, folder):
-    """Run tests with a package that hides the installed one."""
+def run_with(requirements, tests, folder):
+    """Run tests with packages that hide the installed ones."""
     subprocess.run(
-        [*INSTALL, "--no-deps", "--only-binary=:all:", "--target", folder, requirement], check=True
+        [*INSTALL, "--no-deps", "--only-binary=:all:", "--target", folder, *requirements.split()], check=True
     )
     environment = os.environ | {"PYTHONPATH": str(folder)}
     subprocess.run([sys.executable, "-m", "pytest", "-q", *tests], cwd=ROOT, env=environment, check=True)

@@ -4,18 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import gc
+from collections import Counter
 from typing import Any
 
 import grpc
 import pytest
+from packaging.version import Version
 
 from holdfast.common.members import Address
 from holdfast.rpc.process import call_intake
 from holdfast.rpc.process import server as grpc_server
 
 _OTHERS = 100
+_AT_ONCE = grpc_server.URGENT["/holdfast.v1.EventBus/Subscribe"]
+#: The version decides, and not ``SUPPORTED``, so the tests fail if a later grpcio drops the private method.
+_HAS_QUEUES = Version(grpc.__version__) >= Version("1.84")
+needs_queues = pytest.mark.skipif(not _HAS_QUEUES, reason="this grpcio has one queue for all methods")
 
 
+@needs_queues
 async def test_an_urgent_call_does_not_wait_behind_others() -> None:
     served: list[bytes] = []
 
@@ -27,7 +34,7 @@ async def test_an_urgent_call_does_not_wait_behind_others() -> None:
     handler = grpc.method_handlers_generic_handler("test.Broker", {"Publish": method, "Status": method})
     server = grpc_server.create()
     server.add_generic_rpc_handlers((handler,))
-    grpc_server.queue_apart(server, (handler,), ("/test.Broker/Status", "/test.Broker/Unknown"))
+    grpc_server.queue_apart(server, (handler,), {"/test.Broker/Status": 1, "/test.Broker/Unknown": 1})
     address = grpc_server.bind(server, Address("127.0.0.1", 0))
     async with grpc.aio.insecure_channel(str(address)) as channel:
         publish, status = (channel.unary_unary(f"/test.Broker/{name}") for name in ("Publish", "Status"))
@@ -41,6 +48,7 @@ async def test_an_urgent_call_does_not_wait_behind_others() -> None:
     assert served.index(b"status") < _OTHERS / 2
 
 
+@needs_queues
 async def test_polls_and_publishes_do_not_starve_each_other() -> None:
     """A flood of each kind waits for the server, and each kind is served while the other still waits."""
     served: list[bytes] = []
@@ -66,44 +74,41 @@ async def test_polls_and_publishes_do_not_starve_each_other() -> None:
     polls = [at for at, request in enumerate(served) if request == b"poll"]
     publishes = served[polls[0] : polls[-1]].count(b"publish")
     assert polls[0] < _OTHERS / 2
-    assert publishes >= len(polls) / (2 * call_intake.AT_ONCE)
+    assert publishes >= len(polls) / (2 * grpc_server.URGENT[f"/{service}/Receive"])
 
 
 async def _streaming_server(serve):
     method = grpc.stream_stream_rpc_method_handler(serve)
     handler = grpc.method_handlers_generic_handler("test.Broker", {"Join": method})
     server = grpc_server.create()
-    grpc_server.queue_apart(server, (handler,), ("/test.Broker/Join",))
+    server.add_generic_rpc_handlers((handler,))
+    grpc_server.queue_apart(server, (handler,), {"/test.Broker/Join": _AT_ONCE})
     address = grpc_server.bind(server, Address("127.0.0.1", 0))
     await server.start()
     return server, str(address)
 
 
-async def test_many_requests_for_calls_stay_open(monkeypatch) -> None:
-    """Fail when grpcio has changed the private methods that ``call_intake`` overrides."""
-    assert call_intake.SUPPORTED
-    open_requests = 0
-    request = call_intake._Server._request_registered_call
-
-    async def counted(server, method):
-        nonlocal open_requests
-        open_requests += 1
-        try:
-            return await request(server, method)
-        finally:
-            open_requests -= 1
+@pytest.mark.parametrize("is_supported", [pytest.param(True, marks=needs_queues), False])
+async def test_many_calls_start_in_one_round_only_with_the_private_method(is_supported, monkeypatch) -> None:
+    assert call_intake.SUPPORTED == _HAS_QUEUES
+    monkeypatch.setattr(call_intake, "SUPPORTED", is_supported)
+    started, rounds = Counter(), 0
 
     async def serve(*_):
+        started[rounds] += 1
         yield b"welcome"
 
-    monkeypatch.setattr(call_intake._Server, "_request_registered_call", counted)
     server, address = await _streaming_server(serve)
-    async with grpc.aio.insecure_channel(address) as channel:
-        calls = [channel.stream_stream("/test.Broker/Join")() for _ in range(_OTHERS)]
-        assert [await call.read() for call in calls] == [b"welcome"] * _OTHERS
-        assert open_requests == call_intake.AT_ONCE
+    # A blocking client fills gRPC's queue while the event loop stands still.
+    with grpc.insecure_channel(address) as channel:
+        grpc.channel_ready_future(channel).result(30)
+        calls = [channel.unary_stream("/test.Broker/Join")(b"") for _ in range(3 * _AT_ONCE)]
+        while started.total() < len(calls):
+            rounds += 1
+            await asyncio.sleep(0)
+        assert await asyncio.to_thread(lambda: [list(call) for call in calls]) == [[b"welcome"]] * len(calls)
     await server.stop(None)
-    assert open_requests == 0
+    assert max(started.values()) in (range(_AT_ONCE // 4, _AT_ONCE + 1) if is_supported else [1])
 
 
 @pytest.mark.parametrize("grace", [None, 600])

@@ -6,6 +6,7 @@ import asyncio
 import os
 import sys
 import threading
+from collections import Counter
 
 import grpc
 import pytest
@@ -155,14 +156,18 @@ async def test_a_client_of_the_first_release_waits_for_room(tmp_path, released_t
 
 
 async def test_a_broker_sets_up_its_queues_and_bounds(tmp_path, monkeypatch):
-    made, make = [], call_intake.server
+    made, make, asked = [], call_intake.server, set()
+    request = call_intake._Server._request_registered_call
+    monkeypatch.setattr(
+        call_intake._Server, "_request_registered_call", lambda it, name: asked.add(name) or request(it, name)
+    )
     monkeypatch.setattr(
         call_intake, "server", lambda options: made.append((dict(options), make(options))) or made[0][1]
     )
     async with single(tmp_path, limits={"read_ahead_bytes": 100_000}) as (broker, client):
-        ((options, running),) = made
+        ((options, _),) = made
         assert (options["grpc.http2.lookahead_bytes"], options["grpc.http2.bdp_probe"]) == (100_000, 0)
-        assert {path.encode() for path in server.URGENT} <= running._server._requests.keys()
+        assert server.URGENT.items() <= Counter(name.decode().split()[0] for name in asked).items()
         async with asyncio.timeout(30):
             while (
                 not broker._services.node.intake.shedder._queue().entries
