@@ -277,15 +277,13 @@ class Broker:
         if self._scrubbing is not None:
             await self._scrubbing.close()
         if self._services is not None:
-            await self._services.close(_DRAIN_S if self.failed is None else 0.0)
+            assert self._thread is not None
+            await self._services.close(_DRAIN_S if self.failed is None else 0.0, self._thread.begin_stop)
         if self._bridge is not None:
             self._bridge.close()
-        # Stop the engine now, while the last streams are still ending. Stopping it hands over the leadership,
-        # and publishes are already waiting for the next leader.
-        stopping = None if self._thread is None else asyncio.create_task(self._thread.stop(_ENGINE_S))
         if self._server is not None:
             await self._server.stop(_STREAMS_S)
-        ended = stopping is None or await stopping
+        ended = self._thread is None or await self._thread.stop(_ENGINE_S)
         if self._telemetry is not None:
             await asyncio.to_thread(self._telemetry.close)
         if not ended:

@@ -80,13 +80,17 @@ class EngineThread:
             raise
         return self._engine
 
-    async def stop(self, timeout: float) -> bool:
-        """Stop and join the thread; False when it does not end within ``timeout`` seconds."""
+    def begin_stop(self) -> None:
+        """Tell the engine to hand its leadership over and to end, without waiting for it."""
         self._stopping.set()
         if self._engine is not None:
             # Ignore OSError: the engine may already have stopped and closed its links before the wake-up.
             with contextlib.suppress(OSError):
                 self._engine.stop()
+
+    async def stop(self, timeout: float) -> bool:
+        """Stop and join the thread; False when it does not end within ``timeout`` seconds."""
+        self.begin_stop()
         if not self.thread.ident:
             return True
         try:

@@ -155,8 +155,13 @@ class NodeServices:
     def __getitem__(self, kind: type[_S]) -> _S:
         return cast(_S, self._services[kind])
 
-    async def close(self, drain_s: float) -> None:
-        """Stop the jobs, wait up to ``drain_s`` seconds for the publishes in flight, and end all streams."""
+    async def close(self, drain_s: float, hand_over: Callable[[], None] = lambda: None) -> None:
+        """Stop the jobs, wait up to ``drain_s`` seconds for the publishes in flight, and end all streams.
+
+        Args:
+            hand_over: gives up the leadership. It is called before the members' streams end, because ending
+                hundreds of streams takes long, and publishes already wait for the next leader.
+        """
         node = self.node
         await self.leader_jobs.close()
         await self[ActivityService].close()
@@ -171,6 +176,7 @@ class NodeServices:
             )
         async with node.groups.transferring() if drain_s else nullcontext():
             node.groups.close()
+        hand_over()
         await self[SubscribeService].close()
         node.loading.close()
         await node.chunks.close()

@@ -22,6 +22,7 @@ from holdfast.chaos.ports import free_ports
 from holdfast.client.model.groups import GroupDefinition
 from holdfast.errors import StorageError, UnavailableError
 from holdfast.rpc.process.broker import Broker
+from holdfast.rpc.services.consume.subscribe import SubscribeService
 from holdfast.rpc.settings import make
 from holdfast.v1 import bus_pb2, cluster_pb2, topics_pb2
 from tests.support.brokers import Client, error_of, publish_request, single, three
@@ -282,13 +283,15 @@ async def test_telemetry_shows_what_members_do(tmp_path: Path) -> None:
 async def test_a_leader_that_stops_hands_over_without_waiting_for_its_streams(tmp_path, monkeypatch):
     async with three(tmp_path) as (brokers, _):
         (leader,) = [each for each in brokers if each.engine.status().role == "leader"]
-        others, stop = [each for each in brokers if each is not leader], leader._server.stop
+        # Closing this service is the first step that lets the members' streams end.
+        service = leader._services[SubscribeService]
+        others, stop = [each for each in brokers if each is not leader], service.close
 
-        async def stop_late(grace):
+        async def stop_late():
             try:
                 await eventually(lambda: any(each.engine.status().role == "leader" for each in others))
             finally:
-                await stop(grace)
+                await stop()
 
-        monkeypatch.setattr(leader._server, "stop", stop_late)
+        monkeypatch.setattr(service, "close", stop_late)
         await leader.stop()
