@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import random
+from functools import partial
 
 import pytest
 
@@ -154,3 +155,29 @@ def test_abandoned_attempts_are_cancelled_and_have_an_unknown_outcome(scene):
     scene.sim.run_for(0.5)
     scene.replace_leader()
     assert scene.until(client) == ([True, True], 0)
+
+
+@pytest.mark.parametrize("seed", [1])
+def test_a_call_that_an_election_ends_at_a_follower_goes_to_the_winner(scene):
+    async def story(bus, follower):
+        connection = bus._connected
+        # The frozen leader comes next in this client's list.
+        order = dict.fromkeys([follower, leader, *connection._endpoints])
+        connection._endpoints = {address: connection._endpoints[address] for address in order}
+        connection._preferred = connection._endpoints[follower]
+        await asyncio.sleep(0.55)
+        scene.front.clients.cut(asyncio.get_running_loop().name, follower)
+        await bus.topic("t")
+        return scene.now
+
+    leader = scene.front.processes[scene.sim.leader().node_id].address
+    clients = {
+        address: scene.spawn(partial(story, follower=address))
+        for address in scene.front.endpoints
+        if address != leader
+    }
+    scene.sim.run_for(0.5)
+    scene.replace_leader()
+    elected = scene.now
+    del clients[scene.front.processes[scene.sim.leader().node_id].address]
+    assert scene.until(*clients.values()) < elected + SOON

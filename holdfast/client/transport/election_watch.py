@@ -27,6 +27,7 @@ class ElectionWatch:
         self._ask = ask
         self._calls: dict[tuple[Endpoint, int], asyncio.Task[None]] = {}
         #: Maps a broker's address to the highest term after which that broker is known to have been elected.
+        #: The newest report comes last.
         self._elected_after: dict[str, int] = {}
         self._news = asyncio.Event()
 
@@ -52,6 +53,11 @@ class ElectionWatch:
         self._elected_after.clear()
 
     @property
+    def winner(self) -> str:
+        """Return the address of the broker whose election was reported last, or an empty string."""
+        return next(reversed(self._elected_after), "")
+
+    @property
     def calls(self) -> list[asyncio.Task[None]]:
         """List the calls under way, for the client to end them."""
         return list(self._calls.values())
@@ -65,7 +71,7 @@ class ElectionWatch:
         try:
             if await self._ask(endpoint, than):
                 self._elected_after[endpoint.address] = max(
-                    than, self._elected_after.get(endpoint.address, 0)
+                    than, self._elected_after.pop(endpoint.address, 0)
                 )
                 self._news.set()
                 self._news.clear()

@@ -30,11 +30,6 @@ _TIMER_SECONDS = 0.002
 _Response = TypeVar("_Response")
 
 
-def _replaced() -> NoLeaderError:
-    # The retry needs no pause, because the election is over.
-    return NoLeaderError("the leader has been replaced", retry_after_ms=0)
-
-
 class NewerLeader:
     """Finds out by status calls whether a leader has been replaced.
 
@@ -54,6 +49,7 @@ class NewerLeader:
         self._accept = accept
         self._jitter = jitter
         self._looks = SharedLook(self._ask_all)
+        self._checks = SharedLook(self._ask_leader)
         self.elections = ElectionWatch(self._await_election)
 
     async def exists(self, than: int, besides: str) -> bool:
@@ -62,6 +58,10 @@ class NewerLeader:
             return await self._looks.shared(than)
         others = (endpoint for endpoint in self._endpoints() if endpoint.address != besides)
         return await self.elections.elected(others, than)
+
+    async def leader_answers(self, term: int) -> bool:
+        """Tell whether the client reaches the known leader of this term directly."""
+        return await self._checks.shared(term)
 
     async def watch(self, than: int, besides: str, silent_since: Callable[[], float]) -> None:
         """Watch the broker at ``besides``, which would end no call and no stream if its machine were lost.
@@ -79,7 +79,7 @@ class NewerLeader:
             if (left := silent_since() + _SILENCE_SECONDS - now()) > _TIMER_SECONDS:
                 await asyncio.sleep(left)
             elif await self.exists(than, besides):
-                raise _replaced()
+                raise self._replaced()
             else:
                 await self.elections.wait(_RENEWAL_SECONDS)
 
@@ -105,15 +105,22 @@ class NewerLeader:
             async with limit:
                 return await call
         except TimeoutError:
-            raise _replaced() from None
+            raise self._replaced() from None
         finally:
             timer.cancel()
             if watching:
                 await cancel(watching)
 
     async def close(self) -> None:
-        """End the shared look. The owner cancels ``elections.calls`` together with its own tasks."""
+        """End the shared looks. The owner cancels ``elections.calls`` together with its own tasks."""
         await self._looks.close()
+        await self._checks.close()
+
+    def _replaced(self) -> NoLeaderError:
+        # The retry needs no pause, because the election is over. It goes to the winner, because the next
+        # broker in the client's list may be the silent leader.
+        winner = {"leader_address": self.elections.winner}
+        return NoLeaderError("the leader has been replaced", metadata=winner, retry_after_ms=0)
 
     async def _leads_after(self, endpoint: Endpoint, than: int, wait: float = 0.0) -> bool:
         """Ask a broker whether it leads in a later term; it may wait so many seconds for an election."""
@@ -128,6 +135,10 @@ class NewerLeader:
 
     async def _await_election(self, endpoint: Endpoint, than: int) -> bool:
         return await self._leads_after(endpoint, than, _WATCH_SECONDS * (0.5 + self._jitter() / 2))
+
+    async def _ask_leader(self, term: int) -> bool:
+        leader = next((endpoint for endpoint in self._endpoints() if endpoint.leads), None)
+        return leader is not None and await self._leads_after(leader, max(0, term - 1))
 
     async def _ask_all(self, than: int) -> bool:
         looks = [asyncio.ensure_future(self._leads_after(endpoint, than)) for endpoint in self._endpoints()]
