@@ -8,7 +8,7 @@ import pytest
 
 from holdfast.client.handlers.groups.event_log import EventLog
 from holdfast.client.model.events import Assigned, Disconnected, Paused, Welcomed
-from holdfast.errors import NoLeaderError
+from holdfast.errors import UnavailableError
 
 
 class Time:
@@ -64,11 +64,11 @@ def test_an_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     event_log = EventLog("billing", Time())
     event_log.on_event(Assigned(1, {}))
     for _ in range(5):
-        event_log.on_event(Disconnected(NoLeaderError("nobody leads")))
+        event_log.on_event(Disconnected(UnavailableError("the socket is closed")))
     event_log.on_event(Assigned(1, {}))
     event_log.on_event(Assigned(1, {}))
     first, second = caplog.messages
-    assert "nobody leads" in first
+    assert "the socket is closed" in first
     assert second == "group billing: connected again"
     assert [entry.levelno for entry in caplog.records] == [logging.WARNING, logging.INFO]
     assert {vars(entry)["group"] for entry in caplog.records} == {"billing"}
@@ -87,7 +87,7 @@ def test_a_flapping_connection_does_not_fill_the_log(caplog: pytest.LogCaptureFi
     time = Time()
     event_log = EventLog("billing", time)
     for _ in range(100):
-        event_log.on_event(Disconnected(NoLeaderError("nobody leads")))
+        event_log.on_event(Disconnected(UnavailableError("the socket is closed")))
         event_log.on_event(Assigned(1, {}))
         time.now += 0.5
     assert len(caplog.messages) == 20

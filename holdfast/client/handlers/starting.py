@@ -34,6 +34,7 @@ from holdfast.client.handlers.groups.group_setup import (
     poll_pause,
     routes_around,
 )
+from holdfast.client.handlers.groups.leader_change_log import LeaderChangeLog
 from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.scheduling.suspects import Process
 from holdfast.client.model.events import Disconnected, ReplayOffered, SubscriptionEvent, Welcomed
@@ -97,6 +98,7 @@ class Starter:
     level: Callable[[int], Awaitable[int]] | None = None
     group_position: ReadPosition | None = None
     transaction_id: Callable[[], bytes] = REAL.transaction_id
+    leader_changes: LeaderChangeLog = field(default_factory=LeaderChangeLog)
 
     def start(
         self,
@@ -114,7 +116,13 @@ class Starter:
             beside: the handlers of the same worker.
         """
         options, now_us = handler.options, self.wall_us()
-        event_log = EventLog(options.group, asyncio.get_running_loop().time, replay.name if replay else "")
+        event_log = EventLog(
+            options.group,
+            asyncio.get_running_loop().time,
+            replay.name if replay else "",
+            self.leader_changes,
+            is_closed=lambda: member.link.closed,
+        )
         team = [other for other in beside if other.options.group == options.group]
         peers, names = [other.options for other in team], handler_names(team or [handler])
         setup = GroupSetup(
@@ -134,15 +142,26 @@ class Starter:
         # Only the first welcome tells of a rollback. By a later one, a newer release may have set options.
         checks_leftovers = not team or team[0] is handler
 
+        # A definition is checked only once, because a whole fleet is welcomed again at each change of leader.
+        checked: bus_pb2.GroupDefinition | None = None
+
+        async def check_routes(has: bus_pb2.GroupDefinition) -> None:
+            nonlocal checked
+            # Errors are ignored: the member reports a lost connection, and the next welcome checks again.
+            with suppress(HoldfastError):
+                await self._warn_of_routes(has, event_log)
+                checked = has
+
         def on_event(event: SubscriptionEvent) -> None:
             nonlocal checks_leftovers
-            if isinstance(event, Disconnected) and event.error.metadata.get("cause") == "fork":
+            if isinstance(event, Disconnected) and event.error.metadata.get("cause") in ("fork", "move"):
                 return  # The member is back in a moment, so neither the log nor the probes report a fault.
             event_log.on_event(event)
             if isinstance(event, Welcomed) and replay is None and (has := member.definition) is not None:
-                for note in (*other_topics(handler, has, peers), *filter_warnings(handler, has)):
-                    event_log.warn_once(note)
-                runner.in_background(self._warn_of_routes(has, event_log))
+                if has != checked:
+                    for note in (*other_topics(handler, has, peers), *filter_warnings(handler, has)):
+                        event_log.warn_once(note)
+                    runner.in_background(check_routes(has))
                 if unchecked:
                     runner.in_background(self._warn_of_patterns(handler, unchecked, event_log))
                 view = member.link.core.view
@@ -248,11 +267,9 @@ class Starter:
 
     async def _warn_of_routes(self, has: bus_pb2.GroupDefinition, event_log: EventLog) -> None:
         definition = from_definition(has)
-        # Errors are ignored: the member reports a lost connection, and the next welcome repeats this check.
-        with suppress(HoldfastError):
-            for route in await routes_around(definition, self.routes):
-                if warning := definition.both_ends_in_words(route):
-                    event_log.warn_once(warning)
+        for route in await routes_around(definition, self.routes):
+            if warning := definition.both_ends_in_words(route):
+                event_log.warn_once(warning)
 
     async def _warn_of_patterns(
         self, handler: Handler[Any, Any], unchecked: list[str], event_log: EventLog

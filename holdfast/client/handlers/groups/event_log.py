@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from holdfast.client.handlers.groups.leader_change_log import LeaderChangeLog, is_leader_change, logger
 from holdfast.client.model.events import Assigned, Disconnected, Paused, SubscriptionEvent, Welcomed
 from holdfast.common.log_limit import LogLimit
 from holdfast.text.advice import pause_advice
-from holdfast.text.advice_log import advice_logger
 from holdfast.text.plain_text import plain
-
-# Users may have configured the logger by this released name.
-logger = advice_logger("holdfast.client.handlers.event_log")
 
 #: A partition's pause is logged at most once in this time, because a partition at its limit pauses often.
 _SILENCE_SECONDS = 60.0
@@ -23,13 +20,25 @@ class EventLog:
     Args:
         time: returns monotonic seconds.
         replay: the named replay that the member has joined, if any.
+        changes: logs the changes of leader for all handlers of the worker.
+        is_closed: tells whether the member has stopped.
     """
 
-    def __init__(self, group: str, time: Callable[[], float], replay: str = "") -> None:
+    def __init__(
+        self,
+        group: str,
+        time: Callable[[], float],
+        replay: str = "",
+        changes: LeaderChangeLog | None = None,
+        is_closed: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._changes, self._is_closed = changes or LeaderChangeLog(), is_closed
         self._group, self._replay = group, replay
         self._fields = {"group": group}
         self._time = time
         self._noted = ""
+        self._is_connected = False
+        self._last_failure = ""
         #: The loss of the connection has been logged.
         self._cut_off = False
         self._warned: set[str] = set()
@@ -41,11 +50,14 @@ class EventLog:
         if isinstance(event, Paused):
             self._pause(event)
         elif isinstance(event, Disconnected):
-            if not self._cut_off and self._outages.allows(self._time()):
-                self._cut_off = True
-                text = "group %s: the connection failed, reconnecting: %s"
-                logger.warning(text, self._group, plain(event.error.message), extra=self._fields)
+            if self._is_connected and is_leader_change(event.error):
+                self._changes.note_departure(self, self._warn_of_outage)
+            self._is_connected, self._last_failure = False, event.error.message
+            if not self._changes.awaits(self):
+                self._warn_of_outage()
         elif isinstance(event, Assigned):
+            self._is_connected = True
+            self._changes.note_return(self)
             if self._cut_off:
                 self._cut_off = False
                 logger.info("group %s: connected again", self._group, extra=self._fields)
@@ -58,6 +70,12 @@ class EventLog:
         if (subject or text) not in self._warned:
             self._warned.add(subject or text)
             logger.warning("group %s: %s", self._group, text, extra=self._fields)
+
+    def _warn_of_outage(self) -> None:
+        if not (self._cut_off or self._is_closed()) and self._outages.allows(self._time()):
+            self._cut_off = True
+            text = "group %s: the connection failed, reconnecting: %s"
+            logger.warning(text, self._group, plain(self._last_failure), extra=self._fields)
 
     def _pause(self, event: Paused) -> None:
         partition_id, now = (event.topic, event.partition), self._time()
