@@ -39,12 +39,14 @@ logger = logging.getLogger("holdfast.client.group_stream")
 #: At this interval, the member checks whether its process has stood still.
 _WATCH_SECONDS = 1.0
 
+#: A member whose stream goes through a follower checks at this interval whether the leader answers.
+_PIPED_SECONDS = 5.0
 #: An idle member whose process was paused skips checking its own leader at most this many times in a row.
 _UNCHECKED_ROUNDS = 20
 #: The pause before a member rejoins after an internal error. It is shorter than a lease. The backoff cannot
 #: serve here, because each successful join resets it.
 _AFTER_A_BUG_SECONDS = 1.0
-#: A fork waits this long for the leader's answer before it disconnects a member.
+#: A member that ends its own stream, for a fork or to leave a follower, waits this long for the leader.
 _PREPARE_SECONDS = 5.0
 #: A timer may fire this much too early, because uvloop rounds to milliseconds.
 _TIMER_SECONDS = 0.002
@@ -313,6 +315,7 @@ class GroupStream(Link):
             replaced,
             self.loop.create_task(self._write(call, history.id)),
             self.loop.create_task(self._watch()),
+            self.loop.create_task(self._leave_follower(endpoint, reading)),
         ]
         self.connection.subscribed_at = endpoint
         try:
@@ -339,6 +342,30 @@ class GroupStream(Link):
                 await cancel(tasks)
             finally:
                 call.cancel()
+
+    async def _leave_follower(self, endpoint: Endpoint, reading: asyncio.Task[None]) -> None:
+        """End a stream through a follower once the leader answers, because a frozen follower would stall it.
+
+        Raises:
+            UnavailableError: the member must connect again.
+        """
+        connection, core = self.connection, self.core
+        while True:
+            await asyncio.sleep(_PIPED_SECONDS)
+            if endpoint.leads or not (
+                core.may_move and await connection.newer.leader_answers(connection.term)
+            ):
+                continue
+            if core.may_move and core.claims_work:
+                core.pause_connection()
+                # Without an answer the follower has stalled already, so the member moves all the same.
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(self._announce_reconnection(), _PREPARE_SECONDS)
+            if core.may_move:
+                reading.cancel()  # No further record may begin after this check.
+                text = f"the member moves from the follower {endpoint.address} to the leader"
+                logger.info("group %s: %s", core.hello.group, text)
+                raise UnavailableError(text, metadata={"cause": "move"})
 
     async def _watch(self) -> None:
         unchecked = 0

@@ -133,7 +133,7 @@ class MemberCore:
         self._acks: list[Record] = []
         #: This is a bare ``list.append`` for speed. Reading the property ``records`` applies the queued acks.
         self.ack = self._acks.append
-        self._records = InFlightRecords(self.decisions.append, in_order=True, claims_work=not hello.plain)
+        self._records = InFlightRecords(self.decisions.append, in_order=True, claims_work=self.claims_work)
         #: The buffered deliveries, each with its partition and the WAITING and BEGUN states of its records.
         self.queue: deque[tuple[PartitionState, Hold, Hold, Delivered]] = deque()
         self._at = 0  # This many records of the first entry have been taken.
@@ -163,6 +163,19 @@ class MemberCore:
     def is_assigned(self) -> bool:
         """Tell whether this connection has an assignment. Requests need its aliases, so they wait."""
         return self._kept is None
+
+    @property
+    def claims_work(self) -> bool:
+        """Tell whether work that has begun on one connection can be settled on the next."""
+        return not self.hello.plain
+
+    @property
+    def may_move(self) -> bool:
+        """Tell whether replacing the connection now would repeat no work and lose no record."""
+        records = self.records
+        if self.phase is not Phase.ACTIVE or not self.is_assigned or records.settled_before:
+            return False
+        return self.claims_work or not (records.open or records.unconfirmed)
 
     # -- from the application -----------------------------------------------------------
 

@@ -1,0 +1,147 @@
+"""A member uses a follower's pipe only while it must, and its move repeats and loses nothing."""
+
+import asyncio
+import logging
+from dataclasses import replace
+
+import pytest
+
+from holdfast import GroupDefinition, Record
+from holdfast.client.transport.endpoint import Endpoint
+from holdfast.cluster.levels import LATEST
+from holdfast.errors import UnavailableError
+from tests.support.sim_stage import OPTIONS, Stage
+
+
+class Scene(Stage):
+    """Has one worker, and notes its calls and the broker of each of its streams."""
+
+    def __init__(self):
+        super().__init__(1, LATEST)
+        self.leader = self.front.processes[self.sim.leader().node_id].address
+        self.follower = next(each for each in self.front.endpoints if each != self.leader)
+        self.calls, self.streams, self.publisher = [], [], self.program("publisher")
+        self.bus = self.run(self.publisher.client(OPTIONS).start(), self.publisher)
+        self.run(self.bus.create_topic("t", partitions=2), self.publisher)
+
+    def work(self, story, options=OPTIONS, endpoints=()):
+        process = self.program("worker")
+
+        async def main():
+            async with process.client(options, endpoints=endpoints) as bus:
+                await story(bus)
+
+        self.worker = process.loop.create_task(main())
+        self.sim.run_for(3)
+
+    def work_through_a_follower(self, story):
+        self.front.clients.cut("worker", self.leader, "refused")
+        self.work(story)
+        assert len(self.streams) == 1
+        assert self.leader not in self.streams
+        self.front.clients.heal_all()
+
+    def handler(self, seconds=0.0, groups=("g",), **options):
+        async def handle(record: Record):
+            self.calls.append(int(record.value))
+            await asyncio.sleep(seconds)
+
+        async def story(bus):
+            for group in groups:
+                await bus.put_group(group, GroupDefinition(topics="t", **options))
+                bus.subscriber("t", group=group, concurrency=2, **options)(handle)
+            await bus.run(signals=False)
+
+        return story
+
+    def publish(self, count, gap):
+        async def publish():
+            for number in range(count):
+                await self.bus.publish("t", b"%d" % number, key=str(number % 7))
+                await asyncio.sleep(gap)
+
+        self.run(publish(), self.publisher)
+
+
+@pytest.fixture
+def scene(monkeypatch):
+    made, subscribe = Scene(), Endpoint.subscribe
+    monkeypatch.setattr(Endpoint, "subscribe", lambda it: made.streams.append(it.address) or subscribe(it))
+    yield made
+    assert not made.worker.done()
+    made.front.close()
+    assert made.front.loops.errors == []
+
+
+@pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+def test_a_busy_handler_moves_to_the_leader_and_repeats_no_call(scene, ordering, semantics, caplog):
+    scene.work_through_a_follower(scene.handler(0.5, ordering=ordering, semantics=semantics))
+    scene.publish(24, gap=0.2)
+    assert scene.streams[1:] == [scene.leader]
+    scene.sim.run_for(7)
+    assert sorted(scene.calls) == list(range(24))
+    assert scene.streams[1:] == [scene.leader]
+    assert [each.message for each in caplog.records if each.levelno >= logging.WARNING] == []
+
+
+def test_a_job_keeps_its_lease_if_the_move_takes_longer_than_a_member_may_be_away(scene, monkeypatch):
+    async def story(bus):
+        search = bus._connected.leader_to_subscribe
+
+        async def slow_search(timeout):
+            await asyncio.sleep(4 if scene.streams else 0)
+            return await search(timeout)
+
+        monkeypatch.setattr(bus._connected, "leader_to_subscribe", slow_search)
+        await scene.handler(60, ordering="none")(bus)
+
+    scene.work_through_a_follower(story)
+    scene.publish(1, gap=0.1)
+    beside = scene.publisher.loop.create_task(scene.handler(ordering="none")(scene.bus))
+    scene.sim.run_for(9)
+    assert scene.streams[1:] == [scene.leader] * 2
+    assert scene.calls == [0]
+    assert not beside.done()
+
+
+def test_an_at_most_once_member_stays(scene):
+    scene.work_through_a_follower(scene.handler(semantics="at_most_once"))
+    scene.publish(6, gap=1)
+    assert (len(scene.streams), scene.calls) == (1, list(range(6)))
+
+
+def test_a_plain_subscriber_moves_only_when_it_holds_no_record(scene):
+    async def story(bus):
+        async with bus.subscribe("t", group="g", auto_ack=True) as records:
+            async for record in records:
+                scene.calls.append(int(record.value))
+                await asyncio.sleep(6)
+
+    scene.work_through_a_follower(story)
+    scene.publish(1, gap=5)
+    assert len(scene.streams) == 1
+    scene.sim.run_for(6)
+    assert (scene.streams[1:], scene.calls) == ([scene.leader], [0])
+
+
+@pytest.mark.parametrize("obstacle", ["refused", "silent", "proxy"])
+def test_a_member_that_cannot_reach_the_leader_keeps_its_stream(scene, obstacle):
+    if obstacle == "proxy":
+        scene.work(scene.handler(), replace(OPTIONS, discover=False), [scene.follower])
+    else:
+        scene.front.clients.cut("worker", scene.leader, obstacle)
+        scene.work(scene.handler(), endpoints=[scene.follower])
+    scene.publish(3, gap=5)
+    assert (len(scene.streams), scene.calls) == (1, [0, 1, 2])
+
+
+def test_an_old_failure_of_the_leader_sends_no_member_to_a_follower(scene):
+    async def story(bus):
+        connection = bus._connected
+        for _ in range(OPTIONS.breaker_failures):
+            connection.failed(connection._endpoints[scene.leader], UnavailableError("it restarts"))
+        await scene.handler(groups="abcde")(bus)
+
+    scene.work(story)
+    assert scene.streams == [scene.leader] * 5
