@@ -38,7 +38,7 @@ class _Call:
 
 
 class SlowLeader(Restores):
-    """Draws the groups, the brokers' speed and one blow. One worker may die, and one may flap."""
+    """Draws the groups, the brokers' speed and one blow. Workers may die, flap or leave a follower."""
 
     def __init__(self, plan: Plan, sabotage: Sabotage) -> None:
         super().__init__(plan, sabotage)
@@ -60,10 +60,15 @@ class SlowLeader(Restores):
         cluster, rng = self.cluster, self._rng
         self.found()
         self._operate(self.front.endpoints, self._create)
+        # This worker joins through a follower, and moves to the leader at about the time of the blow.
+        detour = cluster.world.stream("slow-leader-detour")
+        if has_detour := detour.random() < 0.5:
+            self.front.clients.cut("worker0", address_of(cluster.elect().node_id), "refused")
         for number in range(self._size):
             process = self._workers[f"worker{number}"] = self.front.process(f"worker{number}")
             process.loop.create_task(self._work(process))
-        cluster.run_for(1.0)
+        cluster.run_for(detour.uniform(3.0, 5.5) if has_detour else 1.0)
+        self.front.clients.heal_all()
         self._operate(self.front.endpoints, self._publish)
         cluster.run_for(0.5 + rng.random())
         self.front.reports_wait = True

@@ -102,7 +102,7 @@ WANTED: dict[str, set[str]] = {
     "copies of disks start": {"copy_displaces", "copy_races", "copy_dials_log"},
     "cold data": {"loop_reads_cold", "engine_reads_cold", "engine_deletes_cold", "dropped_entries_stay"},
     "slow disks": {"rest_unheard", "slow_disk_ignored"},
-    "a slow leader": {"queue_expelled", "own_delay_ignored", "flapping_prolongs"},
+    "a slow leader": {"queue_expelled", "own_delay_ignored", "flapping_prolongs", "turns_lost"},
     "grants and tokens": {"snapshot_without_access"},
     "cuts": {"cut_too_early", "cut_too_late", "cut_by_topic", "trim_forgets_cuts"},
     "merged replays": {"merged_by_topic", "merged_ties_by_chance"},
