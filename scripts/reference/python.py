@@ -16,7 +16,7 @@ from importlib import import_module
 from typing import Any, NamedTuple, TypeGuard
 
 from holdfast import Client, HoldfastError, SyncClient
-from scripts.reference import elsewhere, everyday, markdown
+from scripts.reference import everyday, markdown
 from scripts.reference.internals import is_internal
 from scripts.reference.subjects import SUBJECTS, Subject, subject_of
 
@@ -39,9 +39,7 @@ their own, and so have [positions, times and durations](times.md).
 #: A longer signature has one parameter on each line.
 _WIDTH = 100
 #: A class that repeats more methods of an earlier class than this links to their descriptions.
-_REPEATED = 1
-#: A signature that repeats more keyword arguments of an earlier one than this refers to that signature.
-_REPEATED_ARGUMENTS = 7
+_REPEATED = 2
 
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -74,43 +72,13 @@ def page(subject: Subject) -> str:
     entries = _entries_of(subject)
     parts = [f"# {subject.title}", "The [index of the Python reference](../python.md) lists all names."]
     for number, entry in enumerate(entries):
-        text = elsewhere.link_items(entry.name, _text_after(entries[:number], entry))
-        parts += [text, _methods_after(entries[:number], entry)]
+        parts += [entry.text, _methods_after(entries[:number], entry)]
     return _join(*parts)
-
-
-def _text_after(earlier: list[_Entry], entry: _Entry) -> str:
-    """Return the text of an entry, but only name the keyword arguments that an earlier signature shows."""
-    for other in earlier:
-        repeated = [line for line in _keyword_lines(entry) if line in _keyword_lines(other)]
-        if len(repeated) > _REPEATED_ARGUMENTS:
-            lacking = _keyword_names(other) - _keyword_names(entry)
-            but = f", except {', '.join(sorted(lacking))}" if lacking else ""
-            note = f"    ...,  # the other keywords of {other.name}{but}\n"
-            text = entry.text.replace(repeated[0], note, 1)
-            for line in repeated[1:]:
-                text = text.replace(line, "", 1)
-            return text
-    return entry.text
-
-
-def _keyword_lines(entry: _Entry) -> list[str]:
-    """Return the lines of the keyword arguments in an entry's signature, if it has one for each."""
-    listed = entry.text.partition("\n    *,\n")[2].partition("\n)")[0]
-    return [f"{line}\n" for line in listed.splitlines()]
-
-
-def _keyword_names(entry: _Entry) -> set[str]:
-    return {re.split("[:=]", line)[0].strip() for line in _keyword_lines(entry)}
 
 
 def _methods_after(earlier: list[_Entry], entry: _Entry) -> str:
     """Describe the methods of a class, but only link to those that an earlier class has described."""
     own, parts = dict(entry.methods), []
-    for where, listed in elsewhere.METHODS.get(entry.name, {}).items():
-        parts.append(f"{where}: {', '.join(f'`{name}`' for name in listed.split())}.")
-        for name in listed.split():
-            del own[name]
     for other in earlier:
         repeated = [name for name in own if _repeats(entry, other, name)]
         if len(repeated) > _REPEATED:
@@ -199,8 +167,6 @@ def _describe(name: str, value: Any) -> str:
     bases = _own_bases(value)
     fields = "".join(line for base in reversed(bases) for line in _fields(base))
     parts = [fields and f"```python\n{fields}```", _doc(node)]
-    if name in elsewhere.FIELDS:
-        parts = [elsewhere.FIELDS[name], _doc(node)]
     if value.__module__.startswith(_DATABASES) and any(_is_constructor(each) for each in node.body):
         parts = _constructor(node, bases)
     return _join(*parts)

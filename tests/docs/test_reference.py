@@ -18,7 +18,7 @@ from holdfast.inbox import SqliteInbox
 from holdfast.rpc.settings import load
 from holdfast.testing import embedded_broker
 from scripts import reference
-from scripts.reference import elsewhere, markdown, subjects
+from scripts.reference import markdown, subjects
 
 
 @pytest.mark.parametrize("name", reference.PAGES)
@@ -75,16 +75,14 @@ def test_a_repeated_option_refers_to_the_command_that_describes_it():
     )
 
 
-def test_a_section_names_the_usual_options_that_its_command_lacks():
+def test_a_section_names_every_option_of_its_command():
     sections = (reference.FOLDER / "commands.md").read_text(encoding="utf-8").split("\n## holdfast ")
-    usual = set(re.findall(r"--\w+", re.search(r"Every command takes .*", sections[0])[0]))
-    assert {"--endpoint", "--json"} <= usual
     tree = command_tree()
     for section in sections[1:]:
         command, _ = resolve(tree, section.partition("\n")[0].split())
-        lacking = re.findall(r"--\w+", section.partition("\nDoes not take: ")[2])
-        taken = {name for each in command.params if not each.hidden for name in each.opts}
-        assert set(lacking) == usual - taken, section
+        options = [each for each in command.params if each.opts[0].startswith("-") and not each.hidden]
+        named = set(re.findall(r"--[\w-]+", section))
+        assert [each.name for each in options if named.isdisjoint(each.opts)] == [], section
 
 
 def test_the_linked_table_has_every_bottleneck():
@@ -93,9 +91,10 @@ def test_the_linked_table_has_every_bottleneck():
     assert [name for name in get_args(Bottleneck) if f"`{name}`" not in first_cells] == []
 
 
-def test_a_link_for_a_renamed_argument_is_named():
-    with pytest.raises(LookupError, match="connect does not describe 'context'"):
-        elsewhere.link_items("connect", "Arguments:\n\n* `profile`: the name of a profile.")
+@pytest.mark.parametrize("name", ["GroupDefinition", "GroupDiagnosis", "Retry", "Withdrawal"])
+def test_an_entry_has_its_whole_docstring(name):
+    pages = "".join(path.read_text(encoding="utf-8") for path in reference.FOLDER.glob("python/*.md"))
+    assert markdown.docstring(inspect.getdoc(getattr(holdfast, name))) in pages
 
 
 def test_a_module_without_a_subject_is_named():
