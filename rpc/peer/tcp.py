@@ -136,7 +136,7 @@ class TcpTransport:
         self._closed = False
         self._last_frame: peer_pb2.PeerFrame | None = None
         self._last_parts: Sequence[bytes] = ()
-        self._resolver = Resolver(self.wake)
+        self._resolver = Resolver(self.wake, clock.monotonic)
         if tls is not None:
             tls.on_answer = self.wake
 
@@ -272,6 +272,7 @@ class TcpTransport:
                 self._recheck_at = now + _RECHECK_SECONDS
                 self._drop_untrusted(self._tls)
             due.append(self._recheck_at)
+        self._redial_moved(now)
         for node_id, peer in self._peers.without_link():
             if peer.dial_at <= now:
                 self._dial(node_id, peer, now)
@@ -287,6 +288,16 @@ class TcpTransport:
             else:
                 due.append(self._listen_at)
         return min(due) if due else None
+
+    def _redial_moved(self, now: float) -> None:
+        """Give up the dials of outdated addresses, which could hang for seconds after DNS has returned."""
+        for peer in self._peers.known.values():
+            if peer.link is None and self._resolver.has_moved(peer.host, peer.port):
+                # Clearing `dialled` first keeps `_drop` from switching to the peer's other address.
+                dialled, peer.dialled = peer.dialled, None
+                if dialled is not None:
+                    self._drop(dialled, gone=False, why="the peer has a new address")
+                peer.dial_at = now
 
     def _run_handshakes(self, now: float) -> list[float]:
         """Drop late handshakes and continue the others; return the times at which they need a look again."""
