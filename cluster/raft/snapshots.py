@@ -252,7 +252,12 @@ class Snapshots:
             self._replication.answered(follower, reply.round, now)
         self._silent.discard(follower.node_id)
         sending = self._sending.get(follower.node_id)
-        if sending is None or reply.snapshot_id != sending.snapshot_id:
+        if sending is None:
+            return
+        if reply.snapshot_id != sending.snapshot_id:
+            # A slow link still carries an abandoned transfer. This transfer waits behind it, and has not
+            # stalled. Otherwise each transfer would be abandoned behind the chunks of the one before.
+            sending.progress_at = now
             return
         if reply.installed:
             self._drop(follower)

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from holdfast.chaos.sim import SimCluster
+from holdfast.chaos.sim.faults.storm import SHORT_LOG
 from holdfast.cluster import events
+
+from .snapshots_kit import far_behind, installed
 
 MB = 1_000_000
 
@@ -53,3 +58,21 @@ def test_a_leader_that_falls_silent_within_a_frame_is_replaced() -> None:
                     for n in sim.nodes.values()),
         limit=2.0,
     )  # fmt: skip
+
+
+def test_a_full_copy_ends_although_it_waits_behind_the_chunks_of_an_abandoned_one() -> None:
+    """The link needs longer for one window of chunks than a copy may stall, as 8 MiB do at 1 Mbit/s."""
+    settings = replace(
+        SHORT_LOG, snapshot_chunk_bytes=4096, snapshot_window_bytes=100_000, snapshot_stall=1.0
+    )
+    sim = SimCluster(3, seed=1, settings=settings)
+    node = far_behind(sim)
+    sim.network.bandwidth = 30_000
+    sim.start(node.node_id)
+    sim.run_for(0.5)
+    sim.pause(node.node_id)
+    sim.run_for(1.2)
+    sim.resume(node.node_id)
+    assert sim.run_until(lambda: bool(installed(node)), 60)
+    sim.settle()
+    sim.check_nothing_lost()
