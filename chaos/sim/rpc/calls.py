@@ -187,7 +187,7 @@ class UnaryCall(ClientCall):
 
     def connected(self, wire: Wire) -> None:
         super().connected(wire)
-        wire.to_server(partial(self._arrive, wire))
+        wire.to_server(partial(self._arrive, wire), len(self._request))
 
     def _arrive(self, wire: Wire) -> None:
         self._peer = wire.server.accept(wire, self, self._request)
@@ -261,7 +261,7 @@ class StreamCall(ClientCall):
                 self.cancel()
             raise
         self._unread += len(raw) + OVERHEAD
-        self._wire.to_server(partial(self._message_arrives, raw))
+        self._wire.to_server(partial(self._message_arrives, raw), len(raw))
 
     async def done_writing(self) -> None:
         if self._status is not None or self._half_closed:
@@ -359,7 +359,7 @@ class StreamCall(ClientCall):
 
     def connected(self, wire: Wire) -> None:
         super().connected(wire)
-        wire.to_server(partial(self._arrive, wire))
+        wire.to_server(partial(self._arrive, wire), len(self._request or b""))
         self._wake_writers()
 
     def _arrive(self, wire: Wire) -> None:

@@ -50,6 +50,9 @@ class ClientNetwork:
         self.world = world
         self.rng = world.stream("client-network")
         self.latency = (0.0002, 0.0008)
+        #: The bytes per second of each client with a slow link. Its connections share them in each direction.
+        self.bandwidth: dict[str, float] = {}
+        self._busy_until: dict[tuple[str, int], float] = {}
         self.messages = 0
         self._servers: dict[str, Server] = {}
         self._cuts: dict[tuple[str, str], Link] = {}
@@ -157,6 +160,14 @@ class ClientNetwork:
         low, high = self.latency
         return low + (high - low) * self.rng.random()
 
+    def transmit(self, client: str, direction: int, size: int) -> float:
+        """Queue bytes on a client's link, and return the time at which the last of them has left."""
+        if client not in self.bandwidth:
+            return self.world.now
+        start = max(self.world.now, self._busy_until.get((client, direction), 0.0))
+        end = self._busy_until[client, direction] = start + size / self.bandwidth[client]
+        return end
+
     def forget(self, wire: Wire) -> None:
         self._wires.pop(wire, None)
 
@@ -189,18 +200,18 @@ class Wire:
 
     # -- messages ----------------------------------------------------------------------
 
-    def to_server(self, action: Callable[[], None]) -> None:
+    def to_server(self, action: Callable[[], None], size: int = 0) -> None:
         if self.client_up:
-            self._send(0, partial(self._at_server, action))
+            self._send(0, partial(self._at_server, action), size)
 
-    def to_client(self, action: Callable[[], None]) -> None:
+    def to_client(self, action: Callable[[], None], size: int = 0) -> None:
         if self.server_up:
-            self._send(1, partial(self._at_client, action))
+            self._send(1, partial(self._at_client, action), size)
 
-    def _send(self, direction: int, arrival: Callable[[], None]) -> None:
+    def _send(self, direction: int, arrival: Callable[[], None], size: int = 0) -> None:
         network = self.network
         network.messages += 1
-        when = self.world.now + network.delay()
+        when = network.transmit(self.client, direction, size) + network.delay()
         when = max(when, self._last[direction])
         self._last[direction] = when
         self.world.at(when, arrival, self._sources[direction])

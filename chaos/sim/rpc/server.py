@@ -115,7 +115,7 @@ class ServerCall:
             self._writer = self._loop.create_future()
             await self._writer
         self._unread += len(answer) + OVERHEAD
-        self._wire.to_client(partial(call.message, answer))
+        self._wire.to_client(partial(call.message, answer), len(answer))
 
     def was_read(self, size: int) -> None:
         self._unread -= size + OVERHEAD
@@ -139,7 +139,7 @@ class ServerCall:
         call = self._call
         if isinstance(call, UnaryCall):
             call.sent_at = self._wire.world.now
-            self._wire.to_client(partial(call.answered, answer, status))
+            self._wire.to_client(partial(call.answered, answer, status), len(answer or b""))
         else:
             assert isinstance(call, StreamCall)
             self._wire.to_client(partial(call.ended, status))
