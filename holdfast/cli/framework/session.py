@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 import holdfast
 from holdfast.cli.framework.options import find_target
+from holdfast.client.transport.names import NameCheck
 from holdfast.common.tasks import cancel
 from holdfast.contexts.target import CERTIFICATE_PORT, MAX_CONNECTIONS
 from holdfast.errors import ConfigurationError, HoldfastError, TlsError, UnavailableError
@@ -73,6 +74,8 @@ def with_unopened_client(endpoints: str, work: Callable[[holdfast.Client], Corou
 
 async def _explain(endpoints: str, silence: str) -> HoldfastError:
     """Return the error for brokers that do not answer, with the advice that fits their ports."""
+    names = NameCheck(find_target(endpoints)[0])
+    names.start()
     if (needs_tls := await requires_tls(endpoints)) is not None:
         return needs_tls
     for address in find_target(endpoints)[0]:
@@ -80,7 +83,8 @@ async def _explain(endpoints: str, silence: str) -> HoldfastError:
             async with asyncio.timeout(_REFUSED_SECONDS):
                 if await takes_connections(address):
                     return UnavailableError(f"{silence}; {_CHECK_THE_BROKER.format(address=address)}")
-    return UnavailableError(f"{silence}; {_START_A_BROKER}")
+    await names.wait(_REFUSED_SECONDS)
+    return UnavailableError(f"{silence}; {names.failure() or _START_A_BROKER}")
 
 
 def _client(addresses: list[str], security: dict[str, Any]) -> holdfast.Client:
