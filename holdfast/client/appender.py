@@ -23,7 +23,8 @@ from holdfast.client.model.types import BatchAck
 from holdfast.client.publishing.batches import TURNS
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.failures import from_rpc, is_from_broker, is_uncertain
+from holdfast.client.transport.failures import from_rpc, is_from_broker, is_timeout, is_uncertain
+from holdfast.client.transport.slow_link import travel_seconds
 from holdfast.common.priorities import parse_priority
 from holdfast.common.tasks import settle
 from holdfast.errors import (
@@ -39,6 +40,7 @@ from holdfast.errors import (
 )
 from holdfast.records import Headers, encode_batch, partition_for
 from holdfast.text.advice import idempotency_ttl_advice
+from holdfast.text.sizes import human_bytes
 from holdfast.v1 import bus_pb2, topics_pb2
 from holdfast.v1.methods import EventBus, Topics
 
@@ -50,7 +52,7 @@ _BATCH_RECORDS = 4096
 _KEYED_RECORDS = 1000
 #: After this long without an answer, the appender checks whether another broker has become the leader.
 _SILENCE_SECONDS = 0.4
-#: The timeout of one attempt. It is longer than any broker takes to answer or to report an error.
+#: The timeout of a small attempt. It is longer than any broker takes to answer or to report an error.
 _TRY_SECONDS = 15.0
 #: After Ctrl-C, the appender waits this long for the last answer, so that its count of records is exact.
 _LAST_ANSWER_SECONDS = 1.0
@@ -310,14 +312,15 @@ class Appender:
         loop = asyncio.get_running_loop()
         until = loop.time() + self._timeout
         backoff = self._connection.backoff()
-        uncertain = False
+        uncertain, timeouts = False, 0
         refusal: HoldfastError | None = None
         while True:
             began = loop.time()
             self.doubtful = records
             try:
-                return await self._try(request, until - began)
+                return await self._try(request, until - began, timeouts)
             except grpc.aio.AioRpcError as failure:
+                timeouts += is_timeout(failure)
                 error = from_rpc(failure, "the leader" if self._leader is None else self._leader.address)
                 uncertain = uncertain or is_uncertain(error) or not is_from_broker(failure)
             except grpc.aio.UsageError as failure:
@@ -341,13 +344,17 @@ class Appender:
             refusal = error if isinstance(error, OverloadedError) else None
             delay = backoff.delay(error)
             if loop.time() + delay >= until:
-                raise DeadlineExceededError(
-                    f"topic {self._topic}: no acknowledgement within {self._timeout:g} s: {cause.message}"
-                )
+                text = f"topic {self._topic}: no acknowledgement within {self._timeout:g} s: {cause.message}"
+                if timeouts and travel_seconds(size := request.ByteSize()):
+                    text += f"; {human_bytes(size)} got no answer: a slow link needs a longer timeout"
+                raise DeadlineExceededError(text)
             await asyncio.sleep(delay)
 
-    async def _try(self, request: bus_pb2.PublishRequest, timeout: float) -> bus_pb2.PublishResponse:
-        """
+    async def _try(
+        self, request: bus_pb2.PublishRequest, timeout: float, timeouts: int
+    ) -> bus_pb2.PublishResponse:
+        """Send a request once, after so many ``timeouts`` of earlier attempts.
+
         Raises:
             NoLeaderError: there is none.
             OutcomeUnknownError: there is another one by now.
@@ -356,7 +363,7 @@ class Appender:
         if self._leader is None:
             self._leader = await self._connection.leader(timeout)
         term = self._connection.term
-        patience = max(0.001, min(timeout, _TRY_SECONDS))
+        patience = max(0.001, min(timeout, _TRY_SECONDS + travel_seconds(request.ByteSize(), timeouts)))
         call = asyncio.create_task(self._leader.unary(EventBus.Publish, request, patience))
         try:
             while True:

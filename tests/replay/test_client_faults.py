@@ -204,11 +204,11 @@ async def test_an_unknown_topic() -> None:
 async def test_a_burst_of_replays_opens_only_some_at_a_time(client, test, monkeypatch) -> None:
     opening, counts, read = set(), [], ResumingReplay._read
 
-    async def count(replay, call):
+    async def count(replay, *arguments):
         opening.update([] if replay._begun else [replay])
         counts.append(len(opening))
         try:
-            return await read(replay, call)
+            return await read(replay, *arguments)
         finally:
             opening.discard(replay)
 
@@ -226,7 +226,7 @@ async def test_a_burst_of_replays_opens_only_some_at_a_time(client, test, monkey
 def test_replays_wait_for_their_turn_as_long_as_others_are_answered(monkeypatch, answers) -> None:
     opening, counts, read = set(), [], ResumingReplay._read
 
-    async def read_slowly(replay, call):
+    async def read_slowly(replay, *arguments):
         if not replay._begun:
             opening.add(replay)
             counts.append(len(opening))
@@ -234,7 +234,7 @@ def test_replays_wait_for_their_turn_as_long_as_others_are_answered(monkeypatch,
             opening.discard(replay)
             if not answers:
                 raise UnavailableError("no answer")
-        return await read(replay, call)
+        return await read(replay, *arguments)
 
     async def story(bus, _):
         async def count():

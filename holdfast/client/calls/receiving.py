@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
@@ -11,9 +12,10 @@ from holdfast.client.model.groups import GroupDefinition, to_definition
 from holdfast.client.model.inputs import U32, check_count, to_whole
 from holdfast.client.model.received import Nack, ReceivedList, from_received, to_failed, to_ms
 from holdfast.client.model.times import Duration, to_seconds
+from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.failures import from_result
 from holdfast.client.transport.feature_level import check_filter_level
-from holdfast.errors import HoldfastError, InvalidArgumentError
+from holdfast.errors import DeadlineExceededError, HoldfastError, InvalidArgumentError
 from holdfast.text.advice import group_pause_news
 from holdfast.v1 import bus_pb2
 from holdfast.v1.methods import EventBus
@@ -25,6 +27,10 @@ _T = TypeVar("_T")
 
 #: If a broker has not answered this long after the requested wait, the client tries another broker.
 _ANSWER_SECONDS = 4.0
+_LARGE_ANSWER = (
+    "an answer holds up to 256 KiB, or one larger record: a slow link needs a longer timeout, or a lower "
+    "max_records"
+)
 
 
 class ReceiveCalls(Calls):
@@ -33,6 +39,8 @@ class ReceiveCalls(Calls):
     #: Whether the last broker ignored `settle`, as brokers before 0.7 do. It is None before the first call.
     _ignores_settle: bool | None = None
     _paused_groups: frozenset[str] = frozenset()
+    #: The last answer needed more than the usual time, so the next one is likely to need that too.
+    _receives_slowly = False
 
     async def receive(
         self,
@@ -88,10 +96,7 @@ class ReceiveCalls(Calls):
         if has_outcomes or self._ignores_settle is None:
             # The field is sent even if it is empty, because the answer shows whether the broker supports it.
             request.settle.CopyFrom(outcomes)
-        waiting = request.wait_ms / 1000
-        answer = await self._connected.call(
-            EventBus.Receive, request, waiting + seconds, try_seconds=waiting + _ANSWER_SECONDS
-        )
+        answer = await self._lease(request, seconds)
         self._log_notice(group, answer)
         if request.HasField("settle"):
             self._ignores_settle = not answer.HasField("settled")
@@ -99,6 +104,24 @@ class ReceiveCalls(Calls):
             settled = await self._connected.call(EventBus.Settle, outcomes, timeout)
         refused = _refused(answer.settled if settled is None else settled)
         return ReceivedList(from_received(answer), refused, is_paused=answer.notice.reason == "GROUP_PAUSED")
+
+    async def _lease(self, request: bus_pb2.ReceiveRequest, timeout: float) -> bus_pb2.ReceiveResponse:
+        """Call ``Receive``. A retry cannot ask for less, because its id gets the same records again."""
+        now = asyncio.get_running_loop().time
+        began, waiting = now(), request.wait_ms / 1000
+        usual, tries = waiting + _ANSWER_SECONDS, Tries(timeouts=int(self._receives_slowly))
+        try:
+            answer = await self._connected.call(
+                EventBus.Receive, request, waiting + timeout, tries, try_seconds=usual
+            )
+        except DeadlineExceededError as error:
+            if tries.timeouts:
+                self._receives_slowly = True
+                raise DeadlineExceededError(f"{error}; {_LARGE_ANSWER}", metadata=error.metadata) from None
+            raise
+        if answer.records:
+            self._receives_slowly = now() - began > usual
+        return answer
 
     def _log_notice(self, group: str, answer: bus_pb2.ReceiveResponse) -> None:
         """Log a response's notice. Every response tells of a pause, so log only its start and its end."""

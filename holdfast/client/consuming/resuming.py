@@ -17,6 +17,7 @@ from holdfast.client.model.types import Batch
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.slow_link import travel_seconds
 from holdfast.client.transport.stored import ReplayMessage
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.time_window import event_window, missed_in_words
@@ -34,8 +35,17 @@ from holdfast.v1 import bus_pb2
 
 logger = logging.getLogger(__name__)
 
-#: Without ``follow=True`` a replay is never idle, so a silence this long means that its broker has failed.
+#: Without ``follow=True`` a replay is never idle, so a silence this long means that its broker has failed,
+#: or that the link is slow. The next attempt checks that its broker answers, and then allows for a slow link.
 _SILENCE_SECONDS = 5.0
+#: After a silence, the replay asks for messages of this size. Brokers still send each stored batch whole.
+_SMALL_MESSAGE_BYTES = 256 << 10
+#: If the first records after a silence arrive within this time, the link was not the cause.
+_QUICK_SECONDS = 0.5
+_LARGE_MESSAGE = (
+    "a message holds up to 1 MiB and one more batch of its publisher's batch_bytes: a slow link needs a "
+    "longer timeout"
+)
 #: A replay with ``follow=True`` checks for a restore after this long without a message. Its broker may be
 #: left over from before the restore, and would then stay silent forever.
 _IDLE_SECONDS = 10.0
@@ -77,6 +87,7 @@ class _Attempt:
     """
 
     endpoint: Endpoint
+    began: float
     answered: bool = False
     promoted: bool = False
     history_id: bytes = b""
@@ -104,6 +115,8 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._begun = False
         self._caught_up = False
         self._deadline = 0.0
+        #: How many attempts have ended in silence since the link last proved to be fast.
+        self._timeouts = 0
         #: The last error that a broker sent. It explains a timeout better than a failed connection does.
         self._broker_error: HoldfastError | None = None
         #: This count reveals a later restore, after which the replay's start and end offsets may be invalid.
@@ -138,7 +151,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._extend_deadline()
         endpoint = await connection.near.find() or connection.any()
         while True:
-            attempt = _Attempt(endpoint)
+            attempt = _Attempt(endpoint, loop.time())
             call = nearer = watch = None
             try:
                 # `opening` limits how many replays await their first message. With `follow=True`, a silent
@@ -146,9 +159,9 @@ class ResumingReplay(ABC, Generic[_Request]):
                 patience = self._deadline - loop.time()
                 async with nullcontext() if self._follow else connection.opening.slot(patience):
                     call = endpoint.replay(await self._prepare(attempt))
-                    if self._follow:
+                    if self._follow or self._timeouts:
                         watch = loop.create_task(self._cancel_if_frozen(endpoint, call))
-                    response = await self._read(call)
+                    response = await self._read(call, attempt)
                 while response is not None:
                     reconnected = self._begun and not attempt.answered
                     await self._accept(attempt, response, backoff, on_missed or self._warn_of_missed)
@@ -160,7 +173,7 @@ class ResumingReplay(ABC, Generic[_Request]):
                         yield CaughtUp()
                     if (nearer := connection.near.known()) not in (None, endpoint):
                         break
-                    response = await self._read(call)
+                    response = await self._read(call, attempt)
                 if response is None or nearer is None:
                     self._check_complete(endpoint)
                     return
@@ -188,9 +201,11 @@ class ResumingReplay(ABC, Generic[_Request]):
     async def _prepare(self, attempt: _Attempt) -> _Request:
         """Check the broker's history, and return the request for one attempt."""
         attempt.promoted = self._check_history()
-        if self._begun or not attempt.endpoint.verified:
+        if self._begun or self._timeouts or not attempt.endpoint.verified:
             await self._connection.verify(attempt.endpoint)
         request = self._resumed() if self._begun else self._request
+        if self._timeouts:
+            request.max_message_bytes = _SMALL_MESSAGE_BYTES
         if attempt.promoted:
             # Read linearizably, because only an up-to-date broker knows where the histories diverge.
             request.history, request.linearizable = self._history_id, True
@@ -207,6 +222,8 @@ class ResumingReplay(ABC, Generic[_Request]):
         connection, endpoint = self._connection, attempt.endpoint
         if response.rest.unconfirmed and not self._begun and endpoint is connection.near.known():
             raise NoLeaderError(f"the near broker {endpoint.address} reaches no leader")
+        if response.batches and asyncio.get_running_loop().time() - attempt.began < _QUICK_SECONDS:
+            self._timeouts = 0
         self._broker_error = None
         backoff.reset()
         connection.answered(endpoint)
@@ -324,7 +341,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._connection.look_for_new_history()
         self._look_later()
 
-    async def _read(self, call: Any) -> ReplayMessage | None:
+    async def _read(self, call: Any, attempt: _Attempt) -> ReplayMessage | None:
         if self._follow:
             self._look_later()
             try:
@@ -332,14 +349,22 @@ class ResumingReplay(ABC, Generic[_Request]):
             finally:
                 self._idle.cancel()
         else:
-            # The wait for `connection.opening` has used part of the timeout, so allow only the rest.
-            left = max(self._deadline - asyncio.get_running_loop().time(), _SILENCE_SECONDS)
             try:
-                async with asyncio.timeout(_SILENCE_SECONDS if self._begun else min(left, self._timeout)):
+                async with asyncio.timeout(self._patience(attempt)):
                     response = await call.read()
             except TimeoutError:
-                raise DeadlineExceededError(f"no answer to a replay of {self._name}") from None
+                self._timeouts += 1
+                raise DeadlineExceededError(
+                    f"no answer to a replay of {self._name}; {_LARGE_MESSAGE}"
+                ) from None
         return response if isinstance(response, ReplayMessage) else None
+
+    def _patience(self, attempt: _Attempt) -> float:
+        """Return how long to wait for the next message."""
+        # Earlier attempts and the wait for `connection.opening` have used part of the timeout.
+        left = self._timeout if attempt.answered else self._deadline - asyncio.get_running_loop().time()
+        wanted = _SILENCE_SECONDS + travel_seconds(0, self._timeouts) if self._begun else self._timeout
+        return min(wanted, max(left, _SILENCE_SECONDS))
 
 
 async def _wait_for_busy_caller() -> bool:

@@ -95,7 +95,8 @@ class Batcher(Settlement):
         self.go_by_topic: set[str] = set()
         self._traced = traced
         self._producer_id = producer_id
-        self._batch_bytes = batch_bytes
+        self._batch_bytes = self._full_batch_bytes = batch_bytes
+        self._request_bytes = _MAX_REQUEST_BYTES
         self._max_in_flight = max_in_flight
         self._now = now
         self._on_work = on_work
@@ -349,6 +350,11 @@ class Batcher(Settlement):
 
     # -- sending -----------------------------------------------------------------
 
+    def limit_requests(self, size: int) -> None:
+        """Limit the bytes of new requests and batches. A closed batch stays whole, with its sequences."""
+        self._request_bytes = min(size, _MAX_REQUEST_BYTES)
+        self._batch_bytes = min(size, self._full_batch_bytes)
+
     def ready(self, topic: TopicQueue) -> bool:
         """Tell whether a request for the topic should be sent now.
 
@@ -376,7 +382,7 @@ class Batcher(Settlement):
         for queue in topic.pending:
             if len(batches) == _MAX_REQUEST_BATCHES:
                 break
-            if batches and size + queue.first_size() > _MAX_REQUEST_BYTES:
+            if batches and size + queue.first_size() > self._request_bytes:
                 continue  # The batch stays open for more records.
             batch = self._leaving(queue)
             if batch is None:
@@ -385,7 +391,7 @@ class Batcher(Settlement):
             if not queue.may_leave(batch) or (
                 batches
                 and (
-                    size + batch.size > _MAX_REQUEST_BYTES
+                    size + batch.size > self._request_bytes
                     or batch.alone
                     or next_epoch(batch) != batches[0].epoch
                 )
@@ -411,7 +417,7 @@ class Batcher(Settlement):
         if not batches:
             return None
         self._numbers += 1
-        request = Request(self._numbers, topic, batches)
+        request = Request(self._numbers, topic, batches, size)
         topic.in_flight += 1
         self.requests.append(request)
         return request

@@ -385,6 +385,8 @@ class Request:
     number: int
     topic: TopicQueue
     batches: list[PublishBatch]
+    #: The bytes of the batches.
+    size: int
     #: The broker's reason, if it refused the request.
     error: HoldfastError | None = None
     #: The broker refused the request before processing it, and keeps the stream open.

@@ -32,6 +32,7 @@ MAX_BYTES = 16 << 20
 #: Retries end after this time, because brokers remember a transaction's result for only a minute.
 _LONGEST_SECONDS = 50.0
 #: Each round of attempts lasts this long. Every round reads the leases anew, as a new leader changes them.
+#: An attempt outlasts its round by the time that its bytes may need.
 _ROUND_SECONDS = 2.0
 _RECONNECT_SECONDS = 0.05
 #: If the leader does not know the member's session, that leader is probably new. The commit then waits this
@@ -188,8 +189,11 @@ class Commit:
             sessions = self._sessions()
             try:
                 self._name_consumed(again=tries.uncertain)
-                left = min(deadline - loop.time(), _ROUND_SECONDS)
-                return await self.connection.call(method, self.request, max(left, 0.001), tries)
+                left = max(deadline - loop.time(), 0.001)
+                seconds = min(left, _ROUND_SECONDS)
+                return await self.connection.call(
+                    method, self.request, seconds, tries, overtime=left - seconds
+                )
             except _REFUSED as error:
                 now = loop.time()
                 if isinstance(error, NotDeliveredError) and sessions:

@@ -29,6 +29,7 @@ from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.telemetry.publish_spans import PublishSpans
 from holdfast.client.telemetry.record_traces import traces_of
 from holdfast.client.transport.connection import Connection, Tries
+from holdfast.client.transport.slow_link import with_size
 from holdfast.common.tasks import cancel, settle
 from holdfast.errors import (
     ClosedError,
@@ -82,6 +83,7 @@ class _Queue:
     Attributes:
         under_way: the records of the call in flight.
         size: the bytes of all its records.
+        sent_bytes: the bytes of the request in flight.
         sender: runs while there is something to send.
     """
 
@@ -90,12 +92,29 @@ class _Queue:
     waiting: deque[_Item] = field(default_factory=deque)
     under_way: list[_Item] = field(default_factory=list)
     size: int = 0
+    sent_bytes: int = 0
     sender: asyncio.Task[None] | None = None
 
     def put_back(self) -> None:
         """Return the records that were taken, and not sent, to the front of the queue."""
         self.waiting.extendleft(reversed(self.under_way))
         self.under_way = []
+
+
+@dataclass(slots=True)
+class _Delivery:
+    """Tracks the attempts of a request. If a timeout divides it, its parts share its doubts and its deadline.
+
+    Attributes:
+        last: the record with the latest deadline.
+        until: no attempt lasts beyond this time.
+        late: the error with which the client has given up, so that no later part is sent.
+    """
+
+    last: _Item
+    until: float
+    tries: Tries = field(default_factory=Tries)
+    late: HoldfastError | None = None
 
 
 class KeyedProducer:
@@ -193,13 +212,19 @@ class KeyedProducer:
         wait = to_seconds(timeout, self._options.delivery_timeout)
         patience = max(wait, self._options.delivery_timeout)
         item = _Item(record, token, future, size, self._loop.time() + patience, patience, priority)
-        because = partial(self._lanes.because, topic, lane.buffer)
+        because = partial(self._because, topic, lane)
         self._expiry.watch(future, wait if wait < patience else wait + _LAST_WORD, because)
         if gathered is None:
             self._enqueue(topic, lane, item)
         else:
             gathered.append(item)
         return future
+
+    def _because(self, topic: str, lane: Lane) -> str:
+        """Describe what a late record has waited for."""
+        queue = self._queues.get((topic, lane)) or self._queues.get((topic, self._lanes.of(topic)))
+        size = 0 if queue is None else queue.sent_bytes
+        return with_size(self._lanes.because(topic, lane.buffer), size)
 
     def _check_room(self, topic: str, lane: Lane, size: int) -> None:
         if self._fails_at_once and (refusal := lane.pauses.refusal(topic)) is not None:
@@ -296,7 +321,7 @@ class KeyedProducer:
                     await self._hold_back(queue, items, pause)
                 else:
                     await self._send(queue, items, window)
-                queue.under_way = []
+                queue.under_way, queue.sent_bytes = [], 0
         except Exception as failure:
             # This is a bug in the client. Fail all records, so that no caller waits forever.
             logger.exception("publishing to %s stopped unexpectedly", queue.topic)
@@ -381,12 +406,14 @@ class KeyedProducer:
             return following.whole is items[0].whole
         return (
             len(items) < MAX_RECORDS
-            and size + following.size <= self._options.batch_bytes
+            and size + following.size <= min(self._options.batch_bytes, self._connection.request_limit.bytes)
             and following.priority == items[0].priority
         )
 
-    async def _send(self, queue: _Queue, items: Sequence[_Item], window: float) -> None:
-        """Publish these, and settle them."""
+    async def _send(
+        self, queue: _Queue, items: Sequence[_Item], window: float, delivery: _Delivery | None = None
+    ) -> None:
+        """Publish these, and settle them. ``delivery`` belongs to the request that they were a part of."""
         request = bus_pb2.PublishRequest(
             topic=queue.topic,
             records=[item.record for item in items],
@@ -401,18 +428,23 @@ class KeyedProducer:
                 if item.record.headers
             }
             request.traces.extend(traces_of(headers))
-        last = max(items, key=lambda item: item.deadline)
+        if delivery is None or not delivery.tries.timeouts:
+            last = max(items, key=lambda item: item.deadline)
+            delivery = _Delivery(last, last.deadline)
+        is_divisible = len(items) > 1 and items[0].whole is None
+        queue.sent_bytes = sum([item.size for item in items])
         failed: HoldfastError | None = None
         try:
-            response = await self._deliver(queue, request, last, window)
+            response = await self._deliver(queue, request, delivery, window, is_divisible=is_divisible)
+            if response is None:
+                await self._send_halves(queue, items, window, delivery)
+                return
             if len(response.positions) != len(items):
                 raise InternalError(f"{len(response.positions)} positions for {len(items)} records")
         except InvalidArgumentError as error:
-            if len(items) > 1 and items[0].whole is None:
+            if is_divisible:
                 # The broker does not say which record it refuses, so each half is sent separately.
-                middle = len(items) // 2
-                await self._send(queue, items[:middle], window)
-                await self._send(queue, items[middle:], window)
+                await self._send_halves(queue, items, window, delivery)
                 return
             failed = error
             self._fail(queue, items, error)
@@ -436,6 +468,13 @@ class KeyedProducer:
                 queue.lane.pauses.hint(queue.topic, response.pause_ms)
         self._measure(queue, items, failed)
 
+    async def _send_halves(
+        self, queue: _Queue, items: Sequence[_Item], window: float, delivery: _Delivery
+    ) -> None:
+        middle = len(items) // 2
+        await self._send(queue, items[:middle], window, delivery)
+        await self._send(queue, items[middle:], window, delivery)
+
     def _measure(self, queue: _Queue, items: Sequence[_Item], failed: HoldfastError | None) -> None:
         if self._metrics is not None:
             since = min([item.deadline - item.timeout for item in items])
@@ -443,9 +482,15 @@ class KeyedProducer:
             self._metrics.published(queue.topic, server, self._loop.time() - since, len(items), failed)
 
     async def _deliver(
-        self, queue: _Queue, request: bus_pb2.PublishRequest, last: _Item, window: float
-    ) -> bus_pb2.PublishResponse:
-        """Repeat the request until it is answered.
+        self,
+        queue: _Queue,
+        request: bus_pb2.PublishRequest,
+        delivery: _Delivery,
+        window: float,
+        *,
+        is_divisible: bool,
+    ) -> bus_pb2.PublishResponse | None:
+        """Repeat the request until it is answered. Return None if it must be divided after a timeout.
 
         Raises:
             DeadlineExceededError: not in time; the message says whether anything may be stored.
@@ -453,9 +498,10 @@ class KeyedProducer:
             HoldfastError: refused.
         """
         backoff = self._connection.backoff()
-        tries = Tries()
-        until = last.deadline
-        while True:
+        tries, last, until = delivery.tries, delivery.last, delivery.until
+        while delivery.late is None:
+            if is_divisible and tries.timeouts and queue.sent_bytes > self._connection.request_limit.bytes:
+                return None
             began = self._loop.time()
             try:
                 return await self._connection.attempt(EventBus.Publish, request, until - began, tries)
@@ -472,21 +518,22 @@ class KeyedProducer:
                 raise error
             if tries.uncertain:
                 # Stop retrying one key TTL after the first uncertain attempt, or a duplicate could be stored.
-                until = min(until, began + window)
+                until = delivery.until = min(until, began + window)
             delay = backoff.delay(error)
             if self._loop.time() + delay < until:
                 await asyncio.sleep(delay)
             elif until < last.deadline:
-                raise OutcomeUnknownError(
+                delivery.late = OutcomeUnknownError(
                     f"topic {queue.topic}: not acknowledged within the {window:g} s for which it remembers "
                     f"idempotency keys; it may be stored or not: {error.message}"
                 )
             else:
                 outcome = "it may be stored or not" if tries.uncertain else "nothing was stored"
-                raise DeadlineExceededError(
+                delivery.late = DeadlineExceededError(
                     f"topic {queue.topic}: not acknowledged within {last.timeout:g} s; {outcome}: "
                     f"{error.message}"
                 )
+        raise delivery.late
 
     # -- settling ------------------------------------------------------------------
 

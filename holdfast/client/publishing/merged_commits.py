@@ -74,6 +74,7 @@ class Merge:
         #: The parts whose callers still wait. The result None tells a caller to send its part alone.
         self.parts: dict[Commit, asyncio.Future[TransactionResult | None]] = {}
         self.share = 0.0
+        self.size = 0
         self.task: asyncio.Task[None] | None = None
         #: This future is cancelled when no caller waits for the merge any more.
         self.over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -135,6 +136,7 @@ class MergedCommits:
             unsent.append(Merge())
         merge = unsent[-1]
         merge.share += share
+        merge.size += part.size
         merge.parts[part] = loop.create_future()
         return merge
 
@@ -278,15 +280,16 @@ class _Whole(Commit):
 
 def _share_of(part: Commit) -> float:
     """Return how much of a merged transaction a part fills; more than 1 if it has to go alone."""
+    of_bytes = part.size / min(_MAX_BYTES, part.connection.request_limit.bytes)
     if not part.consumed:
         records = len(part.order) + len(part.request.delays)
-        return max(part.size / _MAX_BYTES, records / _MAX_UNCONSUMED, part.sampled / _MAX_SAMPLED)
+        return max(of_bytes, records / _MAX_UNCONSUMED, part.sampled / _MAX_SAMPLED)
     has_keys = any(records.idempotency_keys for records in part.topics.values())
     if len(part.consumed) != 1 or part.request.delays or has_keys or part.size > _MAX_PART_BYTES:
         return math.inf
     [(_, consumed)] = part.consumed.values()
     records = max(len(part.order), len(consumed))
-    return max(part.size / _MAX_BYTES, records / _MAX_RECORDS, part.sampled / _MAX_SAMPLED)
+    return max(of_bytes, records / _MAX_RECORDS, part.sampled / _MAX_SAMPLED)
 
 
 async def _collect(unsent: list[Merge]) -> bool:

@@ -12,6 +12,7 @@ from typing import Any
 
 from holdfast.client.publishing.commit import Commit, TransactionResult
 from holdfast.client.publishing.merged_commits import Merge, MergedCommits
+from holdfast.client.transport.slow_link import with_size
 from holdfast.errors import DeadlineExceededError
 
 
@@ -80,9 +81,10 @@ class OrderedCommits:
                 await call.wait_for_earlier()
                 return None
         except TimeoutError:
-            raise DeadlineExceededError(
-                f"no answer within {part.timeout:g} s; the transaction may have committed"
-            ) from None
+            text = f"no answer within {part.timeout:g} s; the transaction may have committed"
+            size = 0 if call.merge is None else call.merge.size
+            part.connection.request_limit.timed_out(size)
+            raise DeadlineExceededError(with_size(text, size)) from None
 
     def _leave(self, part: Commit, call: _Call, names: set[tuple[str, str]]) -> None:
         """End a call. If its caller has given up, later calls still wait for what is in flight."""

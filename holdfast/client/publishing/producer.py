@@ -36,6 +36,7 @@ from holdfast.client.telemetry.publish_spans import PublishSpans, ending
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
+from holdfast.client.transport.slow_link import travel_seconds, with_size
 from holdfast.common.tasks import cancel, retrieve_exception
 from holdfast.errors import (
     ClosedError,
@@ -58,8 +59,10 @@ from holdfast.v1 import bus_pb2
 _TICK_SECONDS = 0.1
 #: At this interval, the producer checks whether its stream is stuck, or has outdated certificates.
 _WATCH_SECONDS = 0.5
-#: No working broker takes this long to answer, so the stream is then replaced.
+#: No working broker takes this long to answer a request that has arrived, so the stream is then replaced.
 _STUCK_SECONDS = 15.0
+#: New requests get smaller after this much silence, before gRPC's keepalive can end the stream.
+_SHRINK_SECONDS = 10.0
 #: After most refusals, the producer waits this long for the answers to its other requests.
 _DRAIN_SECONDS = 0.25
 #: After a topic is refused, the producer waits this long before it opens a stream for the other topics.
@@ -135,6 +138,8 @@ class Producer:
         self._reservations = Reservations()
         self._work = asyncio.Event()
         self._last_answer = 0.0
+        #: How many streams were given up as stuck since the last answer.
+        self._timeouts = 0
         self._ticker: asyncio.TimerHandle | None = None
         self._closed = False
         self._runner: asyncio.Task[None] | None = None
@@ -164,8 +169,11 @@ class Producer:
             future.set_exception(error)
             return future
         if timeout is not None and timeout < self._timeout:
-            self._expiry.watch(future, timeout, partial(self._lanes.because, topic, self._buffer))
+            self._expiry.watch(future, timeout, partial(self._because, topic))
         return future
+
+    def _because(self, topic: str) -> str:
+        return with_size(self._lanes.because(topic, self._buffer), self._batcher.bytes_in_flight)
 
     def send(
         self,
@@ -626,7 +634,7 @@ class Producer:
             response = await call.read()
             if not isinstance(response, bus_pb2.PublishStreamResponse):
                 raise UnavailableError("the broker ended the stream")
-            self._last_answer = self._loop.time()
+            self._note_answer(response)
             if response.reserve_first or self._reservations.wanted:
                 self._reservations.on_response(response)
             touched: dict[TopicQueue, None] = {}
@@ -651,6 +659,15 @@ class Producer:
             for topic in touched:
                 if topic.pending:
                     self._pump(topic)
+
+    def _note_answer(self, response: bus_pb2.PublishStreamResponse) -> None:
+        """End the stream's silence, and let requests grow again if that silence was short."""
+        now, limit = self._loop.time(), self._connection.request_limit
+        if response.results and self._batcher.requests:
+            self._timeouts = 0
+            limit.answered(self._batcher.requests[0].size, now - self._last_answer)
+            self._batcher.limit_requests(limit.bytes)
+        self._last_answer = now
 
     async def _read_refusals(self, call: _Stream) -> OverloadedError:
         """Read the answers to the other requests in flight after a refusal.
@@ -714,8 +731,16 @@ class Producer:
             await asyncio.sleep(_WATCH_SECONDS)
             if not self._batcher.requests and is_outdated():
                 raise UnavailableError("the client's certificates have been renewed")
-            if (silence := self._loop.time() - self._silent_since()) > _STUCK_SECONDS:
-                raise UnavailableError(f"no answer for {silence:.0f} s")
+            if (silence := self._loop.time() - self._silent_since()) <= _SHRINK_SECONDS:
+                continue
+            oldest, limit = self._batcher.requests[0], self._connection.request_limit
+            limit.timed_out(oldest.size)
+            self._batcher.limit_requests(limit.bytes)
+            # A request whose records have all expired gets no more time, because it only blocks newer ones.
+            is_wanted = not all(batch.settled for batch in oldest.batches)
+            if silence > _STUCK_SECONDS + (travel_seconds(oldest.size, self._timeouts) if is_wanted else 0):
+                self._timeouts += 1
+                raise UnavailableError(with_size(f"no answer for {silence:.0f} s", oldest.size))
 
 
 async def _stream_error(call: _Stream, failure: BaseException, endpoint: Endpoint) -> HoldfastError:

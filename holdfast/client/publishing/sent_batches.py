@@ -33,6 +33,7 @@ from collections.abc import Callable, Mapping
 from holdfast.client.publishing.batches import PublishBatch, Request, TopicQueue
 from holdfast.client.publishing.buffer import Buffer
 from holdfast.client.transport.failures import from_result, is_uncertain
+from holdfast.client.transport.slow_link import with_size
 from holdfast.errors import (
     DeadlineExceededError,
     HoldfastError,
@@ -86,6 +87,11 @@ class Settlement:
         self.requests: deque[Request] = deque()
         #: The refused requests, in order. Nothing is sent until ``on_break`` has settled them.
         self.refused: list[Request] = []
+
+    @property
+    def bytes_in_flight(self) -> int:
+        """Return the size of the requests that have no answer yet."""
+        return sum(request.size for request in self.requests)
 
     def on_result(self, result: bus_pb2.PublishResult) -> Request:
         """Apply the broker's answer to the oldest request. A failed request is added to ``refused``.
@@ -251,7 +257,7 @@ class Settlement:
 
     def expire(self, now: float, because: str = "") -> None:
         """Give up batches whose delivery timeout is over; ``because`` goes into their errors."""
-        reason = f": {because}" if because else ""
+        reason = with_size(f": {because}" if because else "", self.bytes_in_flight)
         for topic in list(self.topics.values()):
             for queue in topic.used_queues():
                 for batch in list(queue.batches()):

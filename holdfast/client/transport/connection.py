@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -22,14 +23,16 @@ from holdfast.client.transport.circuit_breaker import CircuitBreaker
 from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.failures import is_from_broker, is_uncertain
+from holdfast.client.transport.failures import is_from_broker, is_timeout, is_uncertain
 from holdfast.client.transport.history import KnownHistory, describe
 from holdfast.client.transport.history_watch import HistoryWatch, Statuses
 from holdfast.client.transport.known_term import KnownTerm
+from holdfast.client.transport.names import NameCheck
 from holdfast.client.transport.near_broker import NearBroker
 from holdfast.client.transport.newer_leader import NewerLeader
 from holdfast.client.transport.retry_budget import RetryBudget
 from holdfast.client.transport.shared_requests import SharedRequests
+from holdfast.client.transport.slow_link import SLOW_SECONDS, RequestLimit, travel_seconds, with_size
 from holdfast.client.transport.throttle import Throttle
 from holdfast.client.transport.wake_check import check_after_sleep
 from holdfast.common.tasks import cancel, log_crash
@@ -53,7 +56,7 @@ from holdfast.v1.methods import Cluster, Method
 
 logger = logging.getLogger(__name__)
 
-#: The timeout of one attempt of a call, so that one hung broker does not use up the whole deadline.
+#: The timeout of one attempt of a small call, so that one hung broker does not use up the whole deadline.
 _TRY_SECONDS = 4.0
 #: A retry needs at least this much time before the deadline, or its timeout would hide the real error.
 _LEAST_TRY_SECONDS = 0.1
@@ -84,6 +87,7 @@ _PROMOTION_SECONDS = 0.5
 #: Only calls with these prefixes are retried after a restore. Other calls may name offsets or remove data.
 _IN_ANY_HISTORY = ("Publish", "Get", "List", "Create", "Put", "Check")
 
+_T = TypeVar("_T")
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
 
@@ -94,9 +98,11 @@ class Tries:
 
     Attributes:
         uncertain: an earlier try may have taken effect although it failed.
+        timeouts: how many tries were sent and got no answer in time.
     """
 
     uncertain: bool = False
+    timeouts: int = 0
 
 
 def parse_endpoints(endpoints: str | Sequence[str]) -> list[str]:
@@ -132,6 +138,7 @@ class Connection:
         self._endpoints: dict[str, Endpoint] = {}
         self._breakers: dict[Endpoint, CircuitBreaker] = {}
         self.budget = RetryBudget(options.retry_budget, _loop_time)
+        self.request_limit = RequestLimit()
         #: The latest searches, keyed by the failing leader to bypass, or by None for the leader search.
         self._searches: dict[Endpoint | None, BrokerSearch] = {}
         self.newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
@@ -210,6 +217,9 @@ class Connection:
         self.effects.shuffle(seeds)
         for address in seeds:
             self._endpoint(address)
+        # Only a start that is about to fail checks its names. Simulated channels do not use DNS.
+        names = NameCheck(seeds if self.effects.channel is REAL.channel else ())
+        checking = self.loop.call_later(self._options.connect_timeout / 2, names.start)
         try:
             search = BrokerSearch(
                 self.endpoints,
@@ -226,9 +236,10 @@ class Connection:
         except DeadlineExceededError as error:
             await self.close()
             where = ", ".join(self._seeds)
-            raise UnavailableError(
-                f"no broker answers at {where}: {error.metadata.get('last', 'no answer')}"
-            ) from None
+            why = "; ".join(filter(None, [error.metadata.get("last", "no answer"), names.failure()]))
+            raise UnavailableError(f"no broker answers at {where}: {why}") from None
+        finally:
+            checking.cancel()
         self._credentials.accepted = True
         if self._standbys:
             await self._history_watch.wait(_PROMOTION_SECONDS)
@@ -271,11 +282,11 @@ class Connection:
         tries: Tries | None = None,
         *,
         try_seconds: float = _TRY_SECONDS,
+        overtime: float = 0.0,
     ) -> _Response:
         """Make a unary call, and retry it on other brokers until it is answered or ``timeout`` is over.
 
-        The call must be safe to repeat. Each attempt takes at most ``try_seconds``, and ``tries`` reports
-        whether a failed attempt may have taken effect.
+        The call must be safe to repeat. See ``attempt`` for the other arguments.
 
         Raises:
             HistoryChangedError: the call was begun for an earlier history, and may name its offsets.
@@ -285,12 +296,12 @@ class Connection:
         deadline = loop.time() + to_seconds(timeout, self._options.timeout)
         backoff = self.backoff()
         no_leader: NoLeaderError | None = None
-        changes = self.history.changes
+        changes, tries = self.history.changes, tries or Tries()
         while True:
             self.check_history(method, changes)
             try:
                 return await self.attempt(
-                    method, request, deadline - loop.time(), tries, try_seconds=try_seconds
+                    method, request, deadline - loop.time(), tries, try_seconds=try_seconds, overtime=overtime
                 )
             except HoldfastError as error:
                 if isinstance(error, NoLeaderError):
@@ -313,45 +324,63 @@ class Connection:
         tries: Tries | None = None,
         *,
         try_seconds: float = _TRY_SECONDS,
+        overtime: float = 0.0,
     ) -> _Response:
         """Attempt a unary call once, within ``timeout`` seconds. The next attempt may use another broker.
+
+        Args:
+            tries: collects what the attempts of one call have met.
+            try_seconds: the attempt's limit, to which the time for the message's bytes is added.
+            overtime: by how many seconds that added time may exceed ``timeout``.
 
         Raises:
             HoldfastError: the broker's answer, or the connection's failure.
         """
         endpoint = self._for_writes() if isinstance(request, _WRITES) else self.any()
-        timeout = max(min(timeout, try_seconds), 0.001)
+        tries, size, sent_at = tries or Tries(), request.ByteSize(), math.inf
+        most, timeout = timeout + overtime, max(min(timeout, try_seconds), 0.001)
+        travel = max(0.0, min(travel_seconds(size, tries.timeouts), most - timeout))
         try:
-            if not endpoint.verified:
-                timeout = await self.verify(endpoint, timeout)
+            # After a timeout, a status call tells a frozen broker from a slow link.
+            if not endpoint.verified or (tries.timeouts and travel):
+                timeout = await self._unless_elected(self.verify(endpoint, timeout), request, endpoint)
+            timeout, sent_at = timeout + travel, _loop_time()
             if isinstance(request, bus_pb2.TransactRequest):
                 call = cast("Awaitable[_Response]", self._shared.send(endpoint, request, timeout))
             else:
                 call = endpoint.unary(method, request, timeout)
-            if isinstance(request, _LEFT_AT_ELECTIONS):
-                call = self.newer.unless_elected(call, self.term, endpoint.address)
-            response = await call
+            response = await self._unless_elected(call, request, endpoint)
+            self.request_limit.answered(size, _loop_time() - sent_at)
             self.budget.answered()
             self.answered(endpoint)
             return response
         except grpc.aio.AioRpcError as failure:
             error = await endpoint.explain(failure)
-            if tries is not None and (is_uncertain(error) or not is_from_broker(failure)):
+            if is_uncertain(error) or not is_from_broker(failure):
                 tries.uncertain = True
+            if is_timeout(failure):
+                error = type(error)(with_size(error.message, size), metadata=error.metadata)
+                if _loop_time() - sent_at >= SLOW_SECONDS:
+                    tries.timeouts += 1
+                    self.request_limit.timed_out(size)
         except grpc.aio.UsageError as failure:
             raise ClosedError("the client has been closed") from failure
         except asyncio.CancelledError as cancelled:
-            if tries is not None:
-                tries.uncertain = True
+            tries.uncertain = True
             error = self.cut_short(cancelled)
         except NoLeaderError as replaced:
-            if tries is not None:
-                tries.uncertain = True  # The replaced leader may have replicated the request.
+            tries.uncertain = True  # The replaced leader may have replicated the request.
             error = replaced
         except UnavailableError as own:
             error = own
         self.failed(endpoint, error)
         raise error
+
+    def _unless_elected(self, call: Awaitable[_T], request: Message, endpoint: Endpoint) -> Awaitable[_T]:
+        """Have a call leave a silent broker at an election, if its request allows that."""
+        if isinstance(request, _LEFT_AT_ELECTIONS):
+            return self.newer.unless_elected(call, self.term, endpoint.address)
+        return call
 
     def cut_short(self, cancelled: asyncio.CancelledError) -> UnavailableError:
         """Return a retriable error for a call that was cancelled by a reconnection.

@@ -52,6 +52,7 @@ _HTTP_STATUS = re.compile(r"Received http2 header with status: (\d+)")
 _ERROR_PAGE = "Data frame with END_STREAM flag"
 #: gRPC's message for a write to a stream that the other side has ended.
 _WRITE_FAILED = "Internal error from Core"
+_PING_TIMEOUT = re.compile(r"(ping|keepalive|watchdog)[ _]timeout")
 _BODY_LIMIT = "nginx needs `client_max_body_size 0`"
 
 #: After one of these errors, the request may or may not have taken effect.
@@ -126,6 +127,12 @@ def failure_of(raw: bytes) -> grpc.aio.AioRpcError:
 def is_from_broker(error: grpc.aio.AioRpcError) -> bool:
     """Tell whether a broker sent this error, as opposed to a failure of the connection."""
     return _from_details(error.trailing_metadata()) is not None
+
+
+def is_timeout(error: grpc.aio.AioRpcError) -> bool:
+    """Tell whether a call ended in silence. On a slow link, gRPC's pings can time out behind a message."""
+    is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED or _PING_TIMEOUT.search(error.details() or "")
+    return bool(is_late) and not is_from_broker(error)
 
 
 def is_uncertain(error: HoldfastError) -> bool:

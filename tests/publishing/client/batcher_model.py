@@ -133,6 +133,9 @@ class BatcherModel:
             if self.batcher.refused and not self.answers:
                 self.cut()
 
+    def limit(self, size: int) -> None:
+        self.batcher.limit_requests(size)
+
     def cut(self) -> None:
         """The stream ends for the client."""
         self.ghosts.append(self.wire)
@@ -255,6 +258,7 @@ ACTIONS = st.one_of(
     st.tuples(st.just("hear")),
     st.tuples(st.just("round"), st.lists(FAULTS, max_size=6)),
     st.tuples(st.just("cut")),
+    st.tuples(st.just("limit"), st.sampled_from([1, 200, 4 << 20])),
     st.tuples(st.just("refuse")),
     st.tuples(st.just("idle"), st.lists(st.integers(0, 2), min_size=1, max_size=3)),
     st.tuples(st.just("ghost"), st.integers(0, 3)),

@@ -1,0 +1,228 @@
+"""Large messages cross a slow link, and a client still leaves a frozen broker soon."""
+
+import asyncio
+from contextlib import nullcontext, suppress
+
+import pytest
+
+from holdfast import Appender, GroupDefinition, NewRecord
+from holdfast.client.options import ClientOptions
+from holdfast.cluster.levels import LATEST
+from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.errors import DeadlineExceededError, OutcomeUnknownError
+from tests.support.sim_stage import Stage
+
+MBIT = 125_000
+EVENT, LARGE = bytes(4000), bytes(1_000_000)
+
+
+class Scene(Stage):
+    def __init__(self):
+        # Rare heartbeats make the long waits cheap to simulate.
+        super().__init__(1, LATEST, engine=EngineSettings(heartbeat=0.125))
+        self.process = self.program("far")
+        self.play(lambda bus: bus.create_topic("t", partitions=4, idempotency_ttl="1h"))
+
+    @property
+    def now(self):
+        return self.sim.world.now
+
+    def set_link(self, mbit):
+        self.front.clients.bandwidth["far"] = mbit * MBIT
+
+    def play(self, story, mbit=1000, **options):
+        async def main():
+            async with self.process.client(ClientOptions(trace_context=False, **options)) as bus:
+                return await story(bus)
+
+        self.set_link(mbit)
+        return self.run(main(), self.process, 300)
+
+    def watch_requests(self):
+        """Return a list that collects the sizes of the requests with several events."""
+        sizes, transmit = [], self.front.clients.transmit
+
+        def note(client, direction, size):
+            if client == "far" and direction == 0 and size > 2 * len(EVENT):
+                sizes.append(size)
+            return transmit(client, direction, size)
+
+        self.front.clients.transmit = note
+        return sizes
+
+    def freeze(self, address):
+        [node_id] = [name for name, process in self.front.processes.items() if process.address == address]
+        self.sim.pause(node_id)
+        self.front.pause(node_id)
+
+
+@pytest.fixture
+def scene():
+    made = Scene()
+    yield made
+    made.front.close()
+    assert made.front.loops.errors == []
+
+
+async def count(bus):
+    return len([record async for record in bus.replay("t")])
+
+
+async def keyed(bus, values, **options):
+    sent = [bus.publish("t", value, idempotency_key=str(n), **options) for n, value in enumerate(values)]
+    await all_of(sent)
+
+
+async def plain(bus, values, **options):
+    await all_of([bus.publish("t", value, **options) for value in values])
+
+
+async def many(bus, values, **options):
+    await bus.publish_many("t", values, **options)
+
+
+async def transaction(bus, values, **options):
+    async with bus.transaction(**options) as own:
+        for value in values:
+            own.publish("t", value)
+
+
+async def transactions(bus, values, **options):
+    await all_of([transaction(bus, [value], **options) for value in values])
+
+
+async def append(bus, values):
+    await Appender(bus, "t").append([NewRecord(value) for value in values])
+
+
+async def all_of(calls):
+    """Wait for all calls, and raise the error of the last one that has failed."""
+    for result in reversed(await asyncio.gather(*calls, return_exceptions=True)):
+        if isinstance(result, Exception):
+            raise result
+
+
+@pytest.mark.parametrize("write", [keyed, many, transaction, transactions, append])
+def test_a_large_request_crosses_a_slow_link_once(scene, write):
+    began = scene.now
+    scene.play(lambda bus: write(bus, [EVENT] * 250), 0.3)
+    assert scene.now - began < 28  # The link needs 27 s for one copy.
+    assert scene.play(count) == 250
+
+
+@pytest.mark.parametrize("write", [keyed, many, transaction])
+def test_a_retry_gets_more_time_on_a_link_that_others_fill(scene, write):
+    scene.play(lambda bus: write(bus, [EVENT] * 10, timeout=50), 0.018)
+    assert scene.play(count) == 10
+
+
+@pytest.mark.parametrize("write", [keyed, plain, many, transaction, transactions])
+def test_the_deadline_holds_and_its_error_names_the_size(scene, write):
+    async def story(bus):
+        began = scene.now
+        with pytest.raises(DeadlineExceededError, match=r"\d [KM]iB got no answer.*batch_bytes"):
+            await write(bus, [EVENT] * 250, timeout=3)
+        return scene.now - began
+
+    assert scene.play(story, 1) < 3.2
+
+
+@pytest.mark.parametrize("write", [keyed, many, transactions])
+def test_requests_shrink_after_a_timeout_and_grow_again(scene, write):
+    async def story(bus):
+        with pytest.raises(DeadlineExceededError):
+            await write(bus, [EVENT] * 250)
+        await asyncio.sleep(8)  # A simulated link also carries the rest of a cancelled request.
+        sizes.clear()
+        scene.set_link(1000)
+        for _ in range(2):
+            await write(bus, [EVENT] * 250)
+
+    sizes = scene.watch_requests()
+    scene.play(story, 0.35, delivery_timeout=16)
+    assert sizes[0] < 33_000
+    assert max(sizes) > 60_000
+
+
+@pytest.mark.parametrize("is_whole", [False, True])
+def test_a_keyed_request_is_divided_after_a_timeout_unless_it_must_stay_whole(scene, is_whole):
+    values = [b"%4000d" % n for n in range(20)]
+
+    async def story(bus):
+        with bus._session.keyed.together("t") if is_whole else nullcontext():
+            sent = [bus.publish("t", value, key="k", idempotency_key=value[-2:]) for value in values]
+        await all_of(sent)
+        scene.set_link(1000)
+        return [record.value async for record in bus.replay("t")]
+
+    sizes = scene.watch_requests()
+    assert scene.play(story, 0.1) == values
+    assert [size // 4000 for size in sizes] == ([20, 20] if is_whole else [20, 5, 5, 5, 5])
+
+
+def test_no_part_of_a_divided_request_is_sent_after_the_topic_may_have_forgotten_its_keys(scene):
+    async def story(bus):
+        await bus.change_topic("t", idempotency_ttl="9s")
+        with pytest.raises(OutcomeUnknownError, match="remembers idempotency keys"):
+            await keyed(bus, [EVENT] * 20)
+
+    sizes = scene.watch_requests()
+    scene.play(story, 0.1)
+    assert [size // 4000 for size in sizes] == [20, 5, 5]
+
+
+def test_a_replay_finishes_over_a_slow_link(scene):
+    scene.play(lambda bus: many(bus, [LARGE] * 2))
+    assert scene.play(count, 1) == 2
+
+
+def test_a_replay_leaves_each_of_two_frozen_brokers_after_five_seconds(scene):
+    async def story(bus):
+        note, seen, times = bus._connected.near.note_reading, [], []
+        bus._connected.near.note_reading = lambda endpoint: (seen.append(endpoint.address), note(endpoint))
+        async for _ in bus.replay("t"):
+            times.append(scene.now)
+            if len(seen) < 3:
+                scene.front.clients.cut("far", seen[-1])
+        return times
+
+    scene.play(lambda bus: many(bus, [LARGE] * 6))
+    times = scene.play(story)
+    assert len(times) == 6
+    assert 10 < times[-1] - times[0] < 11
+
+
+def test_receive_gets_large_records_over_a_slow_link(scene):
+    async def story(bus):
+        received = []
+        for _ in range(5):
+            with suppress(DeadlineExceededError):
+                received += await bus.receive("g", definition=GroupDefinition(topics=["t"], start="earliest"))
+        return received
+
+    scene.play(lambda bus: many(bus, [LARGE] * 4))
+    assert scene.play(story, 1.5)
+
+
+@pytest.mark.parametrize("write", [keyed, many, transaction])
+def test_a_large_request_leaves_a_frozen_leader_at_the_election(scene, write):
+    async def story(bus):
+        await plain(bus, [EVENT])
+        scene.freeze(bus._connected.address)
+        began = scene.now
+        await write(bus, [LARGE])
+        return scene.now - began
+
+    assert scene.play(story) < 1.5
+
+
+def test_a_small_call_leaves_each_of_two_silent_brokers_after_four_seconds(scene):
+    async def story(bus):
+        await asyncio.gather(*map(bus._connected.verify, bus._connected.endpoints))
+        first, began = bus._connected.any(), scene.now
+        for endpoint in (first, bus._connected.after(first)):
+            scene.front.clients.cut("far", endpoint.address)
+        await bus.topics()
+        return scene.now - began
+
+    assert 8 < scene.play(story) < 8.5
