@@ -98,7 +98,8 @@ class SlowDisk:
         core = self._core
         logger.warning(
             "this leader hands over to %s because its disk is slow: a flush takes %.0f ms here, and %.1f ms "
-            "there; check this broker's disk. No leader tries this again within %d minutes",
+            "there; check this broker's disk and its limit of IOPS. No leader tries this again within "
+            "%d minutes",
             successor.node_id,
             flush_s * 1e3,
             successor.flush_us / 1e3,

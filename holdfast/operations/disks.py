@@ -89,7 +89,10 @@ def of_slow_leader(health: ClusterHealth) -> Iterator[Finding]:
     best = min(_timed_followers(health), key=lambda info: info.flush_seconds, default=None)
     if best is not None and is_much_slower(slow, best.flush_seconds):
         title = f"The leader {health.leader_id} has a slow disk: a flush takes {duration(slow, fine=True)}"
-        advice = f"Let {best.node_id} lead, which needs {duration(best.flush_seconds, fine=True)}."
+        advice = (
+            f"Let {best.node_id} lead, which needs {duration(best.flush_seconds, fine=True)}. "
+            "If the disks are equal, check their limit of IOPS."
+        )
         yield Finding("slow_leader", "warn", title, advice, command=command("cluster lead", best.node_id))
 
 
@@ -102,7 +105,7 @@ def of_slow_followers(health: ClusterHealth) -> Iterator[Finding]:
             title = f"The follower {info.node_id} has a slow disk: a flush takes {flush}"
             advice = (
                 f"The leader needs {duration(fast, fine=True)}. Publishes wait for the slow disk if another "
-                "broker fails. Move other work off that disk, or replace it."
+                "broker fails. Move other work off that disk, raise its limit of IOPS, or replace it."
             )
             yield Finding("slow_follower", "warn", title, advice)
 

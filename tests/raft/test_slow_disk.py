@@ -86,6 +86,7 @@ def test_a_slow_leader_hands_over_to_the_fastest_voter_and_says_why(size, flush_
     assert cluster.leader() is fastest
     assert f"hands over to {fastest.node_id} because its disk is slow" in caplog.text
     assert f"a flush takes {flush_s * 1e3:.0f} ms here, and 1.0 ms there" in caplog.text
+    assert "limit of IOPS" in caplog.text
     cluster.settle()
     cluster.check_nothing_lost()
 
