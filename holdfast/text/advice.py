@@ -40,8 +40,11 @@ def refill_steps(broker: str) -> str:
     return (
         f"stop {broker}. If `holdfast cluster status` then still shows a leader, move its data directory "
         "aside and start it with an empty one, with --join unless it has the setting `members`: it copies "
-        "the others' data. Keep the old directory until you know the cause, which is a damaged disk or a bug "
-        "in Holdfast. Without a leader, keep the directory in its place and start all brokers"
+        "the others' data. Without a leader, keep the directory in its place and start all brokers. A broker "
+        "that has led may hold acknowledged records that the others lack, so keep the old directory until "
+        "you have saved them, and until you know the cause, which is a damaged disk or a bug in Holdfast. "
+        "The steps, also for a mounted volume, are in docs/operate/refill.md. If a refilled broker diverges "
+        "again, suspect the leader"
     )
 
 
