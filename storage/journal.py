@@ -323,14 +323,6 @@ def read_term(r: Reader, index: int) -> int | None:
     return base_term if index == base_index else None
 
 
-def scan_terms(r: Reader, first: int, last: int) -> Iterator[tuple[int, int]]:
-    """Yield (index, term) of the rows from ``first`` to ``last``, both inclusive."""
-    for key in r.scan_keys(Table.JOURNAL, _U64.pack(first), _U64.pack(last + 1)):
-        head = r.get_slice(Table.JOURNAL, key, 0, ROW_HEADER)
-        (index,) = _U64.unpack(key)
-        yield index, _term_of(head or b"", index)
-
-
 def truncate_from(w: Writer, index: int) -> int:
     """Delete the entries from ``index`` on, and return their number.
 

@@ -11,10 +11,10 @@ from holdfast.cluster.state.digest import read_digests
 from holdfast.cluster.state.retention import plan_trims
 from holdfast.storage import archive, chunks, journal, lineage, partitions, rewrites, snapshot, topics, views
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.digests import recompute_digest
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table
 from tests.support.archive_kit import archive_topic, enable, op, pack_topic, source, upload
+from tests.support.digests import recompute_digest
 from tests.support.replica_kit import Replica, append, create, delete, trim, update
 from tests.support.rewrite_kit import framed, put, records, removal
 

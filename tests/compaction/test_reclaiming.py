@@ -10,9 +10,9 @@ from holdfast.cluster.compaction.reclaiming import Reclaiming
 from holdfast.cluster.erasure.vacuum import vacuum
 from holdfast.storage import journal, partitions, references, snapshot, waste
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.digests import recompute_digest
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table
+from tests.support.digests import recompute_digest
 from tests.support.erase_kit import erase, finish
 from tests.support.replica_kit import Replica, delete, trim
 from tests.support.rewrite_kit import framed, put, records, removal

@@ -11,10 +11,10 @@ from holdfast.cluster.compaction.draft import RewriteDraft
 from holdfast.cluster.delivery.log.reading import PartitionRef, read_step
 from holdfast.records import decode_batch, encode_batch
 from holdfast.storage import journal, partitions, snapshot, topics, waste
-from holdfast.storage.digests import recompute_digest
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2
+from tests.support.digests import recompute_digest
 from tests.support.replica_kit import Replica, create, delete, trim, update
 from tests.support.rewrite_kit import framed, put, records, removal
 

@@ -11,10 +11,10 @@ from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.operations import OPERATIONS, Operation
 from holdfast.records import decode_batch, encode_batch
 from holdfast.storage import groups, partitions, topics
-from holdfast.storage.digests import recompute_digest
 from holdfast.storage.port import Table
 from holdfast.v1 import log_pb2, topics_pb2
 from tests.support.access_kit import change
+from tests.support.digests import recompute_digest
 from tests.support.replica_kit import T0, Replica, append, create, trim
 from tests.support.transact_kit import transaction
 

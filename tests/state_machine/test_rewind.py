@@ -7,9 +7,9 @@ from holdfast.cluster.delivery.log.lag import LagReader
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.retention import plan_trims
 from holdfast.storage import idempotency, partitions, producers
-from holdfast.storage.digests import recompute_digest
 from holdfast.storage.retries import NEVER_US
 from holdfast.v1 import log_pb2
+from tests.support.digests import recompute_digest
 from tests.support.replica_kit import Replica, append, digest, keyed
 from tests.support.settle_kit import define, flow, item, settle, waiting
 

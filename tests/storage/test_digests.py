@@ -8,9 +8,10 @@ import xxhash
 from holdfast.errors import StorageError
 from holdfast.storage import journal, partitions, references
 from holdfast.storage.damage import DamagedRowError
-from holdfast.storage.digests import EMPTY_DIGEST, digest_before, recompute_digest
+from holdfast.storage.digests import EMPTY_DIGEST, digest_before
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Store, Table, Writer
+from tests.support.digests import recompute_digest
 
 
 def fill(w: Writer, levels: str) -> list[PartitionState]:

@@ -12,6 +12,11 @@ from holdfast.storage.journal import EntryKind, JournalRow, RaftMeta
 from holdfast.storage.port import Store, Table
 
 
+def stored_terms(r):
+    """Return the term of each stored row, by its index."""
+    return {index: journal.read_term(r, index) for index in map(int.from_bytes, r.scan_keys(Table.JOURNAL))}
+
+
 def test_a_fresh_store_has_an_empty_journal(store: Store) -> None:
     with store.read() as r:
         assert journal.read_meta(r) == RaftMeta(0, None, 1, 1, 1, 0, 1)
@@ -29,8 +34,7 @@ def test_append_and_read(store: Store) -> None:
         assert journal.read(r, 2) == JournalRow(2, 1, EntryKind.NO_OP, b"")
         assert journal.read(r, 3) == JournalRow(3, 1, EntryKind.COMMAND, b"payload")
         assert journal.read_term(r, 3) == 1
-        assert list(journal.scan_terms(r, 1, 9)) == [(2, 1), (3, 1)]
-        assert list(journal.scan_terms(r, 3, 3)) == [(3, 1)]
+        assert stored_terms(r) == {2: 1, 3: 1}
         assert journal.read_meta(r).last_index == 3
         at = r.get_slice(Table.JOURNAL, journal.row_key(3), journal.ROW_HEADER, 7)
         assert at == b"payload"
@@ -55,7 +59,7 @@ def test_truncate(store: Store) -> None:
     assert journal.truncate_from(w, 6) == 2
     assert journal.truncate_from(w, 6) == 0
     journal.append(w, 6, 2, 0, b"new")
-    assert [term for _, term in journal.scan_terms(w, 2, 99)] == [1, 1, 1, 1, 2]
+    assert list(stored_terms(w).values()) == [1, 1, 1, 1, 2]
 
 
 @pytest.mark.parametrize("index", [4, 2, 1, 0])
@@ -108,11 +112,11 @@ def test_trim_moves_the_base_at_once_and_deletes_in_steps(store: Store) -> None:
     assert journal.trim_to(w, 8, 2, limit=3) == 3
     meta = journal.read_meta(w)
     assert (meta.base_index, meta.base_term, meta.last_index) == (8, 2, 11)
-    assert [i for i, _ in journal.scan_terms(w, 0, 99)] == [4, 5, 6, 7, 8, 9, 10, 11]
+    assert list(stored_terms(w)) == [4, 5, 6, 7, 8, 9, 10, 11]
     assert journal.trim_to(w, 8, 2, limit=3) == 3
     assert journal.trim_to(w, 8, 2, limit=3) == 1
     assert journal.trim_to(w, 8, 2, limit=3) == 0
-    assert [i for i, _ in journal.scan_terms(w, 0, 99)] == [4, 9, 10, 11]
+    assert list(stored_terms(w)) == [4, 9, 10, 11]
     assert journal.read_term(w, 8) == 2
     journal.append(w, 12, 3, 0, b"")
 

@@ -190,7 +190,7 @@ def compare(r: Reader, m: Model) -> None:
     refs = m.refs()
     found = {int.from_bytes(k, "big"): int.from_bytes(v, "big") for k, v in r.scan(Table.REFS)}
     assert found == refs
-    rows = {index for index, _ in journal.scan_terms(r, 0, 1 << 40)}
+    rows = set(map(int.from_bytes, r.scan_keys(Table.JOURNAL)))
     needed = set(refs) | set(range(m.base + 1, m.last + 1))
     assert rows >= needed
     if m.swept:

@@ -16,8 +16,8 @@ from holdfast.cluster.state.operations import OPERATIONS
 from holdfast.common.feature_levels import Feature
 from holdfast.errors import StorageError
 from holdfast.storage import flows, groups, partitions, schemas
-from holdfast.storage.digests import recompute_digest
 from holdfast.v1 import bus_pb2, log_pb2
+from tests.support.digests import recompute_digest
 from tests.support.random_log import RandomLog
 from tests.support.replica_kit import Replica, acks, create, keyed
 from tests.support.settle_kit import PARK, flow, grow, item, restore, settle, sweep

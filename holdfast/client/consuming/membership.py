@@ -219,6 +219,7 @@ class Membership:
 
     def release_overdue(self, record: Record) -> None:
         """Give an overdue record back, with a warning."""
+        # Holdfast no longer calls this method, but released programs may.
         self.give_back(record, Obstacle.OVERDUE)
 
     def give_back(self, record: Record, obstacle: Obstacle) -> None:

@@ -189,7 +189,7 @@ def ours_07(path: Path) -> list[Compacted]:
         store = LmdbStore(home, quota_bytes=QUOTA)
         with store.read() as reader:
             meta = rows.read_meta(reader)
-            kept = sum(1 for _ in rows.scan_terms(reader, 1, 2000))
+            kept = sum(rows.read(reader, index) is not None for index in range(1, 2001))
             assert meta.last_index == 1101
             assert meta.base_index == (101 if committed else 1)
         store.close()
