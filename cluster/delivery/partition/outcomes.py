@@ -26,7 +26,7 @@ class Charged(NamedTuple):
 class Nacked(NamedTuple):
     """Holds the result of a nack; if both fields are None, there is nothing to propose."""
 
-    #: The charge to propose. A release has one only if the record was released too often.
+    #: The failed attempt to store. Giving a record back counts as one only if it happens too often.
     charge: Charged | None = None
     refused: Refused | None = None
 

@@ -49,7 +49,7 @@ def workload_of(holders: Iterable[Holder], flows: Iterable[Flow], *, at_most_onc
                 behind[holder] += max(records - batch, 0)
     in_flight = handlers = busy = 0
     for holder in holders:
-        # A receiver stands for a handler only while a call of Receive asks for records or holds them.
+        # Skip callers of Receive that neither hold nor want records.
         if holder.settles_whole and not holder.in_flight and holder.credits <= 0:
             continue
         in_flight += holder.in_flight
