@@ -24,6 +24,7 @@ pytest_plugins = [
     "tests.support.forked_starts",
     "tests.support.seeds",
     "tests.support.shell",
+    "tests.support.skips",
     "tests.support.testbus",
     "tests.support.tiers",
 ]
