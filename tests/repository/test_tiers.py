@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from tests.support import durations, tiers
-from tests.support.durations import FileTime
 
 ROOT = Path(__file__).resolve().parents[2]
 TESTS = """
@@ -34,7 +33,8 @@ MAIN_PATH = "import pytest\ndef test_real(): pass\n@pytest.mark.quick\ndef test_
 def project(tmp_path):
     (tmp_path / "tests/e2e").mkdir(parents=True)
     (tmp_path / "pytest.ini").touch()
-    add(tmp_path, "test_a.py", TESTS, 0.01)
+    (tmp_path / tiers.QUICK_LIST).write_text("# A comment.\n\ntests/test_a.py\n")
+    add(tmp_path, "test_a.py", TESTS, 100)
     return tmp_path
 
 
@@ -56,33 +56,38 @@ def run(project, *options):
 
 def test_the_targets_of_the_makefile_divide_the_tests(project):
     add(project, "e2e/test_b.py", MAIN_PATH, 0.01)
-    add(project, "test_c.py", "def test_over_budget(): pass", tiers.BUDGET_SECONDS)
+    add(project, "test_c.py", "def test_unlisted(): pass", 0.01)
     add(project, "test_d.py", "def test_unrecorded(): pass")
     selections = re.findall(r'\$\(PYTEST\) -m "(.+?)"', (ROOT / "Makefile").read_text())
     assert [{test.rpartition("::")[2] for test in run(project, "-m", each)} for each in selections] == [
         {"test_plain", "test_quick", "test_long[sample]", "test_main"},
         {"test_real"},
-        {"test_slow", "test_over_budget", "test_unrecorded"},
+        {"test_slow", "test_unlisted", "test_unrecorded"},
         {"test_long[other]"},
     ]
 
 
-def test_the_files_with_the_cheapest_tests_fill_what_the_marked_tests_leave():
-    part = tiers.BUDGET_SECONDS * 0.4
-    times = {"few": FileTime(0, part - 1, 1), "some": FileTime(0, part, 10), "many": FileTime(0, part, 100)}
-    assert tiers.quick_files(times) == {"many", "some"}
-    assert tiers.quick_files(times | {"marked": FileTime(part)}) == {"many"}
+def test_the_medium_tests_are_the_quick_ones_and_the_short_or_new_files(project):
+    add(project, "e2e/test_b.py", MAIN_PATH, 0.01)
+    add(project, "test_c.py", "def test_short(): pass", tiers.MEDIUM_SECONDS_PER_TEST)
+    add(project, "test_d.py", "def test_lengthy(): pass", 2 * tiers.MEDIUM_SECONDS_PER_TEST)
+    add(project, "test_e.py", "def test_new(): pass")
+    names = {test.rpartition("::")[2] for test in run(project, "-m", "medium")}
+    assert names == {"test_plain", "test_quick", "test_long[sample]", "test_main", "test_short", "test_new"}
 
 
-def test_the_recorded_quick_tests_keep_the_budget():
-    times = durations.read(ROOT)
-    marked = sum(time.quick_seconds for time in times.values())
-    chosen = sum(times[file].unmarked_seconds for file in tiers.quick_files(times))
-    assert marked + chosen <= tiers.BUDGET_SECONDS, "too many tests are marked `quick`"
+def test_the_listed_files_exist():
+    assert [file for file in tiers.quick_files(ROOT) if not (ROOT / file).is_file()] == []
+
+
+def test_each_layer_has_files_in_make_test():
+    row = re.search(r"(?m)^\| what all features build on.*", (ROOT / "tests/DESIGN.md").read_text())[0]
+    layers = {*re.findall(r"`(\w+)`", row), "client", "cli"}
+    assert layers <= {file.split("/")[1] for file in tiers.quick_files(ROOT)}
 
 
 def test_the_quick_tests_import_no_other_files(project):
-    add(project, "test_b.py", "raise ImportError", tiers.BUDGET_SECONDS)
+    add(project, "test_b.py", "raise ImportError")
     assert run(project, "-m", "not slow")
 
 

@@ -15,14 +15,14 @@ RECORD = Path("tests/durations.txt")
 #: This property of a test's report holds the test's own mark: "quick", "slow" or None.
 WRITTEN_MARK = "written mark"
 _HEADER = """\
-# `make durations` writes this file, from which tests/support/tiers.py chooses the quick tests.
+# `make durations` writes this file, from which tests/support/tiers.py chooses the medium tests.
 # The columns: seconds of the tests marked `quick`; seconds of the unmarked tests; their number; the file.
 """
 
 
 @dataclass
 class FileTime:
-    """Holds the time of one file. Tests marked ``slow`` do not count, because `make test` never runs them."""
+    """Holds the time of one file. Tests marked ``slow`` do not count, because they are never medium tests."""
 
     quick_seconds: float = 0.0
     unmarked_seconds: float = 0.0

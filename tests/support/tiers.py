@@ -1,7 +1,7 @@
 """Sorts the tests into quick tests, slow tests, and those that only `make release-check` runs.
 
-The quick tests share one budget. The tests marked ``quick`` come first, and whole files fill the rest.
-The choice depends only on ``tests/durations.txt``, so it is the same on every machine.
+The quick tests are those marked ``quick``, and the files in ``tests/quick.txt``. `make test-medium` adds the
+slow files whose tests are short according to ``tests/durations.txt``.
 """
 
 from pathlib import Path
@@ -10,10 +10,9 @@ import pytest
 
 from tests.support import durations
 
-#: The recorded seconds of all quick tests together.
-BUDGET_SECONDS = 65.0
-#: No test's duration includes the import of its file, or pytest's work to collect and report the test.
-SECONDS_PER_FILE, SECONDS_PER_TEST = 0.03, 0.002
+QUICK_LIST = Path("tests/quick.txt")
+#: `make test-medium` runs a file if its tests take at most this long on average.
+MEDIUM_SECONDS_PER_TEST = 0.2
 #: If the marked tests of a file take this long, they start first, so that they do not run last and alone.
 LONG_SECONDS = 3.0
 E2E_FOLDERS = {"e2e"}
@@ -23,20 +22,17 @@ _TIMES = pytest.StashKey[dict[str, durations.FileTime]]()
 _QUICK_FILES = pytest.StashKey[set[str]]()
 
 
-def quick_files(times):
-    """Choose the files with the least time per test, until the budget is spent."""
-    left = BUDGET_SECONDS - sum(time.quick_seconds for time in times.values())
-    costs = {
-        file: SECONDS_PER_FILE + time.unmarked_seconds + time.unmarked_tests * SECONDS_PER_TEST
-        for file, time in times.items()
-        if time.unmarked_tests and not _is_in(E2E_FOLDERS, file)
-    }
-    chosen = set()
-    for file in sorted(costs, key=lambda file: costs[file] / times[file].unmarked_tests):
-        if costs[file] <= left:
-            chosen.add(file)
-            left -= costs[file]
-    return chosen
+def quick_files(root):
+    """Return the files that `make test` runs whole."""
+    lines = (root / QUICK_LIST).read_text().splitlines()
+    return {line for line in lines if line and not line.startswith("#")}
+
+
+def is_medium(file, times):
+    """Tell whether `make test-medium` runs a file's unmarked tests. A new file counts as short."""
+    time = times.get(file, durations.FileTime())
+    is_short = time.unmarked_seconds <= time.unmarked_tests * MEDIUM_SECONDS_PER_TEST
+    return is_short and not _is_in(E2E_FOLDERS, file)
 
 
 def _is_in(folders, file):
@@ -50,7 +46,8 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     for mark in (
-        "slow: stays out of `make test`, even if its file is among the quick ones",
+        "slow: stays out of `make test` and `make test-medium`, even if they run the rest of its file",
+        "medium: set for the tests that `make test-medium` runs",
         "real_time: set by the test's folder; `make test-slow` gives such tests the cores first",
         "quick: runs in `make test`, even if the rest of its file does not",
         "longest: starts before all other tests; one test has it, because a worker keeps its next test too",
@@ -59,7 +56,7 @@ def pytest_configure(config):
     ):
         config.addinivalue_line("markers", mark)
     config.stash[_TIMES] = durations.read(config.rootpath)
-    config.stash[_QUICK_FILES] = quick_files(config.stash[_TIMES])
+    config.stash[_QUICK_FILES] = quick_files(config.rootpath)
     if file := config.getoption("--save-durations"):
         config.pluginmanager.register(durations.LoadCorrection())
         if not hasattr(config, "workerinput"):
@@ -86,7 +83,7 @@ def pytest_ignore_collect(collection_path, config):
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
     """Give each test the marks of its tier, before ``-m`` selects by them."""
-    tiers = [_marks_of(item, config.stash[_QUICK_FILES]) for item in items]
+    tiers = [_marks_of(item, config.stash[_QUICK_FILES], config.stash[_TIMES]) for item in items]
     for item in items:
         item.user_properties.append((durations.WRITTEN_MARK, _written_mark(item)))
     # A mark of a module or a class would also apply to those of its tests that belong to another tier.
@@ -108,11 +105,14 @@ def _written_mark(item):
     return next((name for name in ("quick", "slow") if item.get_closest_marker(name)), None)
 
 
-def _marks_of(item, chosen_files):
+def _marks_of(item, listed_files, times):
     if release := item.get_closest_marker("release"):
         is_sample = hasattr(item, "callspec") and item.callspec.id in release.kwargs.get("but", ())
         if not is_sample:
             return ["slow", "release"]
-    mark = _written_mark(item)
-    is_quick = mark == "quick" if mark else durations.file_of(item.nodeid) in chosen_files
-    return [] if is_quick else ["slow"]
+    mark, file = _written_mark(item), durations.file_of(item.nodeid)
+    if mark == "slow":
+        return ["slow"]
+    if mark == "quick" or file in listed_files:
+        return ["medium"]
+    return ["slow", "medium"] if is_medium(file, times) else ["slow"]
