@@ -8,8 +8,9 @@ RUNNABLE := $(VENV)/.runnable
 READY := $(VENV)/.ready
 # The slow tests, the manual and the benchmarks also need some large packages.
 COMPLETE := $(VENV)/.complete
-# The cores to use.
-JOBS ?= 2
+# The cores to use. The slow tests start two processes for each core, and each process may start a cluster.
+CORES := $(shell scripts/cores.sh 4)
+JOBS ?= $(CORES)
 # The long tests on real brokers wait for disks and elections for half of their time, so two share each core.
 WORKERS ?= $(shell expr 2 \* $(JOBS))
 PYTEST_ARGS ?=
@@ -20,7 +21,7 @@ SECURE_SAMPLE := tests/broker/e2e/test_lifecycle.py tests/erasure/e2e/test_erase
   tests/replay/e2e/test_replay.py tests/client/e2e/test_client.py tests/transactions/e2e/test_transact.py
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all venv docs screenshots demo sim sim-sabotages drill drills test test-quick test-slow test-slow-real test-slow-virtual test-secure release-check durations check check-quietly types types-macos types-windows format generate proto bench compose-test kubernetes-test soak clean
+.PHONY: help help-all venv docs screenshots demo sim sim-sabotages drill drills test test-quick test-medium test-slow test-slow-real test-slow-virtual test-secure release-check programs release-programs durations check lint lint-quietly types types-macos types-windows format generate proto bench compose-test kubernetes-test soak clean
 
 LIST = @awk -F ':.* $(1) ' '/^[a-z-]+:.* $(1) /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
@@ -57,24 +58,37 @@ demo: $(RUNNABLE) $(VENV)/.flights ## three brokers, a real event stream, a kill
 
 # Tests start many processes. Without cached bytecode, each of them compiles all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
-# CI's scripts put promtool and nginx here.
-export PATH := $(PATH):$(CURDIR)/.cache/bin
+PROGRAMS := .cache/bin
+export PATH := $(PATH):$(CURDIR)/$(PROGRAMS)
+
+programs: ### fetch promtool and nginx for the slow tests; as root, also install PostgreSQL and Chromium
+	scripts/postgres.sh
+	scripts/chromium.sh
+	scripts/promtool.sh $(PROGRAMS)
+	scripts/nginx.sh $(PROGRAMS)
+
+release-programs: programs ### also fetch Redis and PgBouncer for the release tests
+	scripts/fetch-server.sh $(PROGRAMS) redis-server
+	scripts/fetch-server.sh $(PROGRAMS) pgbouncer
 
 PYTEST = $(BIN)/python -m pytest -n $(WORKERS) --save-durations=$(DURATIONS)/$@.json
 
 # With -k, the tests go on after a failed check, and make fails at the end.
-test: $(READY) ## the checks beside the quick tests, which touch every feature, with real brokers and a failover
-	@$(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) check-quietly test-quick
+test: $(READY) ## lint, and the quick tests of every layer and feature, with real brokers and a failover
+	@$(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) lint-quietly test-quick
 
-test-quick: $(READY) ### the quick tests without the checks
+test-quick: $(READY) ### the quick tests without lint
 	HOLDFAST_SIM_SEED= $(PYTEST) -m "not slow" $(PYTEST_ARGS)
+
+test-medium: $(COMPLETE) check ## all checks, and most tests in a fraction of CI's time
+	HOLDFAST_SIM_SEED= $(BIN)/python -m pytest -n $(JOBS) -m medium $(PYTEST_ARGS)
 
 NEW_SEED = $(shell $(BIN)/python -c 'import random; print(random.randrange(10**6, 10**9))')
 SEEDED = HOLDFAST_SIM_SEED=$(or $(SEED),$(HOLDFAST_SIM_SEED),$(NEW_SEED))
 
 # Tests of real brokers lose races if two of them share a core, but they wait for half of their time.
 # The other slow tests use that time, at a low priority.
-test-slow: $(COMPLETE) ## the slow tests with new random inputs, and some tests again on secure brokers: [SEED=s]
+test-slow: $(COMPLETE) ### the slow tests with new random inputs, and some tests again on secure brokers: [SEED=s]
 	@$(SEEDED) $(MAKE) --no-print-directory -k -j 2 WORKERS=$(JOBS) test-slow-real test-slow-virtual
 
 # pytest exits with 5 if PYTEST_ARGS select only tests of the other part.
@@ -87,9 +101,9 @@ test-slow-real: $(COMPLETE) ### the slow tests with real servers
 test-slow-virtual: $(COMPLETE) ### the other slow tests, and the quick properties again with new examples
 	nice -n 3 $(PYTEST) -m "(slow or hypothesis) and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
-release-check: $(COMPLETE) ### the long tests, which CI only samples, and all properties, with new random inputs: [SEED=s]
-	$(SEEDED) $(PYTEST) -m "(release or hypothesis) and not alone" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
-	$(BIN)/python -m pytest -n 0 -m alone $(PYTEST_ARGS) $(UNLESS_EMPTY)
+release-check: $(COMPLETE) release-programs ### the long tests, which CI only samples, and all properties, with new random inputs: [SEED=s]
+	$(SEEDED) $(PYTEST) -m "(release or hypothesis) and not alone" --strict-skips --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
+	$(BIN)/python -m pytest -n 0 -m alone --strict-skips $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
 durations: $(READY) ### record each test file's time in the last whole `make test` and `make test-slow`
 	$(BIN)/python -m tests.support.durations $(DURATIONS)/test-slow-*.json $(DURATIONS)/test-quick.json
@@ -97,16 +111,17 @@ durations: $(READY) ### record each test file's time in the last whole `make tes
 test-secure: $(COMPLETE) ### the tests of real brokers, with certificates and permissions for all
 	$(BIN)/python -m pytest --secure -n $(WORKERS) $(PYTEST_ARGS) tests/*/e2e
 
-check: $(READY) ## lint, format, types, import rules, generated code
+check: lint types ## lint, format, import rules, generated code, types
+
+lint: $(READY) ### all checks but the types
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(MAKE) --no-print-directory types
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python scripts/proto.py --check
 	$(BIN)/python scripts/blocking.py --check
 
-check-quietly: $(READY) ### the same, but print only a verdict or the failure
-	@if said=$$($(MAKE) --no-print-directory -j 1 check 2>&1); then echo "all checks passed"; else echo "$$said"; exit 1; fi
+lint-quietly: $(READY) ### the same, but print only a verdict or the failure
+	@if said=$$($(MAKE) --no-print-directory -j 1 lint 2>&1); then echo "lint passed"; else echo "$$said"; exit 1; fi
 
 types: $(READY) ### check the types for this system
 	$(BIN)/mypy

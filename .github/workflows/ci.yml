@@ -42,4 +42,5 @@ jobs:
       - run: .ci/run python${{ matrix.python }}
       - name: Run the long tests, of which CI has only samples, and search with new seeds
         if: matrix.python == '3.11' && (github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch')
-        run: make -k release-check sim SEEDS=1000
+        # The release check refuses to skip the tests that mount disks, which need root.
+        run: sudo --preserve-env env "PATH=$PATH" make -k release-check sim SEEDS=1000
