@@ -11,8 +11,10 @@ import pytest
 
 from holdfast import connect
 from holdfast.chaos import postgres
+from holdfast.client.transport.connection import Connection
 from holdfast.outbox import PostgresOutbox, Relay, SqliteOutbox
 from holdfast.testing import TestBus
+from holdfast.v1 import bus_pb2
 
 
 @pytest.fixture(scope="module")
@@ -108,6 +110,48 @@ async def test_many_waiting_rows_hide_no_other_key(shop):
     shop.put((b"k", -1), *[(b"k", number) for number in range(200)], (b"other", 1))
     await shop.relay(batch=2)
     assert (shop.log(b"k"), shop.log(b"other")) == ([], [1])
+
+
+@pytest.fixture
+def requests(monkeypatch):
+    """List the number of records in each request."""
+    counts, attempt = [], Connection.attempt
+
+    def count(self, method, request, *rest, **options):
+        if isinstance(request, bus_pb2.PublishRequest):
+            counts.append(len(request.records))
+        return attempt(self, method, request, *rest, **options)
+
+    monkeypatch.setattr(Connection, "attempt", count)
+    return counts
+
+
+async def test_the_rows_of_one_key_share_their_requests(shop, requests):
+    shop.put(*[(b"k", number) for number in range(600)], (b"other", 1))
+    await shop.relay()
+    assert requests == [250, 250, 101]
+    assert shop.log(b"k") == list(range(600))
+
+
+async def test_the_halves_of_a_refused_request_take_turns(shop, requests):
+    shop.put(*[(b"k", number) for number in (1, 2, 3, 4, 5, -6, 7, 8)])
+    await shop.relay()
+    assert requests == [8, 4, 4, 2, 1, 1]
+    assert shop.log(b"k") == [1, 2, 3, 4, 5]
+
+
+async def test_a_publisher_of_the_program_gets_one_row_of_a_key_at_a_time(shop, requests, monkeypatch):
+    publish = shop.bus.publish
+
+    async def later(*given, **named):
+        return await publish(*given, **named)
+
+    monkeypatch.setattr(
+        shop.bus, "publish", lambda *given, **named: asyncio.create_task(later(*given, **named))
+    )
+    shop.put((b"k", 1), (b"k", -2), (b"k", 3), (b"other", 4))
+    await shop.relay()
+    assert (requests, shop.log(b"k")) == ([2, 1], [1])
 
 
 async def test_without_the_option_later_rows_pass(shop):
