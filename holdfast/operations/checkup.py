@@ -22,6 +22,7 @@ from holdfast import (
     Summary,
     TokenInfo,
 )
+from holdfast.client.model.group_diagnosis import BEHIND_SECONDS, keeps_crashing, outage_in_words
 from holdfast.common.feature_levels import ARCHIVE, REPLAYS, VIEW_GRANTS
 from holdfast.common.identities import Action
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
@@ -155,7 +156,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += islice(findings.of_retention(failing), limit)
         counts = {name: it.stuck for name, it in diagnoses.items()}
-        found += findings.of_groups(behind, failing, stuck, on_time, now, limit, counts, pauses)
+        crashing = {name for name, it in diagnoses.items() if keeps_crashing(it)}
+        found += findings.of_groups(behind, failing, stuck, on_time, now, limit, counts, pauses, crashing)
     found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
     found += [*islice(findings.of_replays(replays, pauses, now), limit), *of_readings(activity, limit)]
     found += [*of_outboxes(activity, limit), *findings.of_totals(activity)]
@@ -315,7 +317,7 @@ def _outage(found: GroupDiagnosis) -> Finding | None:
     if not (found.failing_share or is_paused or has_breaker):
         return findings.of_suspects(found) if found.suspects else None
     group, advice = found.group, "Check the handler and the services it calls."
-    title = f"In group {group}, {found.in_words()}"
+    title = f"In group {group}, {outage_in_words(found)}"
     look, quotes = command("group retries", group), findings.quotes_of(found)
     return Finding("outage", "warn", title, advice, ("groups", group), look, quotes)
 
@@ -336,7 +338,7 @@ def _on_time(diagnoses: dict[str, GroupDiagnosis]) -> frozenset[str]:
     return frozenset(
         name
         for name, it in diagnoses.items()
-        if it.overdue_seconds is not None and it.overdue_seconds < findings.BEHIND_SECONDS
+        if it.overdue_seconds is not None and it.overdue_seconds < BEHIND_SECONDS
         if not (it.stuck or it.failing_share or it.retention_used)
     )
 

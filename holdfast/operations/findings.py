@@ -20,6 +20,7 @@ from holdfast import (
     Summary,
     TokenInfo,
 )
+from holdfast.client.model.group_diagnosis import BEHIND_SECONDS, keeps_crashing
 from holdfast.common import held_marks
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.conditions.failures import FAILING_FOR, Failures
@@ -29,8 +30,6 @@ from holdfast.text.rounding import duration
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 
-#: A group is reported as behind when its oldest unsettled record is this many seconds old.
-BEHIND_SECONDS = 60
 FULL_SHARE = 0.8
 _BEHIND_ENTRIES = 10_000
 EXPIRY = timedelta(days=14)
@@ -243,6 +242,8 @@ def of_suspects(found: GroupDiagnosis) -> Finding:
     """Return the finding about a group that checks records after crashes."""
     title = f"In group {found.group}, {found.suspects_in_words()}"
     advice = "The check ends by itself. Find out why the workers ended, such as a memory limit or a deploy."
+    if keeps_crashing(found):
+        advice = "Workers keep crashing. Look for the cause in their logs, and check their memory limit."
     retries = command("group retries", found.group)
     return Finding("suspects", "warn", title, advice, ("groups", found.group), retries)
 
@@ -275,6 +276,7 @@ def of_groups(
     limit: int,
     stuck_counts: dict[str, int],
     paused: Collection[str],
+    crashing: Collection[str] = (),
 ) -> Iterator[Finding]:
     """Yield the findings about missed records, stuck keys, failing filters, late groups and dead letters.
 
@@ -327,7 +329,7 @@ def of_groups(
     for group in sorted(late, key=lambda it: bool(it.members))[:limit]:
         advice = (
             "See what its records wait for."
-            if group.members
+            if group.members or group.name in crashing
             else "It has no members. Start a worker, or delete the group if nobody needs it."
         )
         title = f"Group {group.name} is {duration(group.lag_seconds)} behind"

@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
+from holdfast.settings.group_rules import unacked_limits
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.units import Seconds
+
+
+class Option(NamedTuple):
+    """Holds a group's value of a setting, written as in a set-up file."""
+
+    setting: Setting
+    value: str
+    is_default: bool
 
 
 def retry_policy_in_words(definition: Any) -> str:
@@ -21,7 +30,12 @@ def retry_policy_in_words(definition: Any) -> str:
     return f"failed records are tried {retry.attempts} times, {pauses}, then go to {definition.dead_letter}"
 
 
-def options_in_words(definition: Any) -> list[tuple[Setting, str]]:
-    """Return each setting of a group with its value, written as in a set-up file."""
-    values = ((setting, setting.format(setting.value_in(definition))) for setting in GROUP_SETTINGS.values())
-    return [(setting, ", ".join(it) if isinstance(it, list) else str(it)) for setting, it in values]
+def options_in_words(definition: Any) -> list[Option]:
+    """Return each setting of a group with its value."""
+    options = []
+    for setting in GROUP_SETTINGS.values():
+        default = unacked_limits(definition)[0] if setting.name == "max_unacked" else setting.default
+        value = setting.format(setting.value_in(definition))
+        text = ", ".join(value) if isinstance(value, list) else str(value)
+        options.append(Option(setting, text, value == setting.format(default)))
+    return options

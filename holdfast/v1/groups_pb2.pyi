@@ -78,6 +78,7 @@ class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOTTLENECK_PAUSED: _ClassVar[Bottleneck]
     BOTTLENECK_LEADER: _ClassVar[Bottleneck]
     BOTTLENECK_RECEIVER_LIMIT: _ClassVar[Bottleneck]
+    BOTTLENECK_POSTPONING: _ClassVar[Bottleneck]
 RESOLUTION_UNSPECIFIED: Resolution
 RESOLUTION_RETRY: Resolution
 RESOLUTION_DEAD_LETTER: Resolution
@@ -130,6 +131,7 @@ BOTTLENECK_RATE_LIMIT: Bottleneck
 BOTTLENECK_PAUSED: Bottleneck
 BOTTLENECK_LEADER: Bottleneck
 BOTTLENECK_RECEIVER_LIMIT: Bottleneck
+BOTTLENECK_POSTPONING: Bottleneck
 
 class Group(_message.Message):
     __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics", "position", "warnings", "skipped_letters", "paused_at_us")
@@ -414,7 +416,7 @@ class ListRetriesResponse(_message.Message):
     def __init__(self, retries: _Optional[_Iterable[_Union[Retry, _Mapping]]] = ..., next: _Optional[_Union[RetryPlace, _Mapping]] = ...) -> None: ...
 
 class Retry(_message.Message):
-    __slots__ = ("place", "attempts", "losses", "parked", "due_us", "first_failed_us", "errors", "traceback")
+    __slots__ = ("place", "attempts", "losses", "parked", "due_us", "first_failed_us", "errors", "traceback", "postponed")
     PLACE_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     LOSSES_FIELD_NUMBER: _ClassVar[int]
@@ -423,6 +425,7 @@ class Retry(_message.Message):
     FIRST_FAILED_US_FIELD_NUMBER: _ClassVar[int]
     ERRORS_FIELD_NUMBER: _ClassVar[int]
     TRACEBACK_FIELD_NUMBER: _ClassVar[int]
+    POSTPONED_FIELD_NUMBER: _ClassVar[int]
     place: RetryPlace
     attempts: int
     losses: int
@@ -431,7 +434,8 @@ class Retry(_message.Message):
     first_failed_us: int
     errors: _containers.RepeatedCompositeFieldContainer[AttemptError]
     traceback: str
-    def __init__(self, place: _Optional[_Union[RetryPlace, _Mapping]] = ..., attempts: _Optional[int] = ..., losses: _Optional[int] = ..., parked: bool = ..., due_us: _Optional[int] = ..., first_failed_us: _Optional[int] = ..., errors: _Optional[_Iterable[_Union[AttemptError, _Mapping]]] = ..., traceback: _Optional[str] = ...) -> None: ...
+    postponed: bool
+    def __init__(self, place: _Optional[_Union[RetryPlace, _Mapping]] = ..., attempts: _Optional[int] = ..., losses: _Optional[int] = ..., parked: bool = ..., due_us: _Optional[int] = ..., first_failed_us: _Optional[int] = ..., errors: _Optional[_Iterable[_Union[AttemptError, _Mapping]]] = ..., traceback: _Optional[str] = ..., postponed: bool = ...) -> None: ...
 
 class AttemptError(_message.Message):
     __slots__ = ("time_us", "error")
@@ -558,7 +562,7 @@ class DiagnoseGroupRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class Diagnosis(_message.Message):
-    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status", "retention_used", "paused_at_us", "stalled_members", "holding_members")
+    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status", "retention_used", "paused_at_us", "stalled_members", "holding_members", "postponed_share", "seconds_since_crash")
     class RetentionUsedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -589,6 +593,8 @@ class Diagnosis(_message.Message):
     PAUSED_AT_US_FIELD_NUMBER: _ClassVar[int]
     STALLED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     HOLDING_MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    POSTPONED_SHARE_FIELD_NUMBER: _ClassVar[int]
+    SECONDS_SINCE_CRASH_FIELD_NUMBER: _ClassVar[int]
     bottleneck: Bottleneck
     lag: int
     waiting: int
@@ -612,7 +618,9 @@ class Diagnosis(_message.Message):
     paused_at_us: int
     stalled_members: _containers.RepeatedScalarFieldContainer[str]
     holding_members: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., retention_used: _Optional[_Mapping[str, float]] = ..., paused_at_us: _Optional[int] = ..., stalled_members: _Optional[_Iterable[str]] = ..., holding_members: _Optional[_Iterable[str]] = ...) -> None: ...
+    postponed_share: float
+    seconds_since_crash: float
+    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., retention_used: _Optional[_Mapping[str, float]] = ..., paused_at_us: _Optional[int] = ..., stalled_members: _Optional[_Iterable[str]] = ..., holding_members: _Optional[_Iterable[str]] = ..., postponed_share: _Optional[float] = ..., seconds_since_crash: _Optional[float] = ...) -> None: ...
 
 class DeadLetterFilter(_message.Message):
     __slots__ = ("group", "origin_topic", "error_contains", "key", "from_us", "to_us", "offsets", "partition")

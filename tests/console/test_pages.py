@@ -521,10 +521,42 @@ async def test_dead_letters_are_grouped_and_each_action_covers_only_its_own(shop
     assert await left() == []
 
 
+def colour_of_diagnosis(page):
+    return re.search(r'class="note diagnosis (\w+)"', page)[1]
+
+
+@pytest.mark.parametrize(
+    "error", [holdfast.RetryLater(1, "429"), holdfast.ParkRecord(1, "429"), OSError("429")]
+)
+async def test_postponed_records_look_like_waits_and_failures_do_not(shop, error):
+    @shop.test.subscriber("orders", group="embed", ordering="none", concurrency=1)
+    async def embed(number: int):
+        await shop.bus.clock.sleep(5)
+        raise error
+
+    await shop.bus.publish_many("orders", range(20))
+    await shop.test.advance(62)  # By then, some postponed records have been due for long.
+    page, fails = await get(shop, "/groups/embed"), isinstance(error, OSError)
+    assert colour_of_diagnosis(page) == ("bad" if fails else "wait")
+    for sign in ('class="error', "badge warn", '<strong class="warn"', "0 parked"):
+        assert (sign in page) == fails, sign
+    for sign in ("postpone their records", "Running and waiting", ">postponed<", "<dt>Postponed"):
+        assert (sign in page) != fails, sign
+
+
+async def test_only_the_options_that_differ_from_their_defaults_are_unfolded(shop):
+    await shop.bus.create_group("g", GroupDefinition(topics="orders", ordering="none", fair_by="tenant"))
+    page = await get(shop, "/groups/g")
+    shown, folded = (re.findall(r">(\w+)</dt>", it) for it in page.split('id="options"')[1].split("<details"))
+    assert shown == ["topics", "ordering", "fair_by"]
+    assert {"max_unacked", "ack_timeout"} < set(folded)
+    assert colour_of_diagnosis(page) == "good"
+
+
 async def test_the_page_of_a_group_says_why_records_came_again(shop):
     await handle(shop, [lambda record: record.ack()] * 3)
     await shop.bus.seek_group("billing", "orders", "earliest")
-    assert "Delivered again, by cause: seek, 3 records" in words(await get(shop, "/groups/billing"))
+    assert "3 deliveries were repeated because a seek" in words(await get(shop, "/groups/billing"))
 
 
 async def test_the_page_of_a_group_does_not_present_a_returned_prefetch_as_failures(shop):
@@ -533,7 +565,7 @@ async def test_the_page_of_a_group_does_not_present_a_returned_prefetch_as_failu
     first, *_ = await shop.bus.receive("mail", 10, wait=5)
     await shop.bus.settle(nacks=[Nack(first.token)])
     shown = words(await get(shop, "/groups/mail"))
-    assert "by cause: a retry, or a wait behind one" in shown
+    assert "because a call failed or asked for a wait" in shown
     assert "have not failed" in shown
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from holdfast import GroupDefinition
 from holdfast.cli.output.group_diagnosis import as_dict
-from holdfast.client.model.group_diagnosis import GroupDiagnosis, from_diagnosis
+from holdfast.client.model.group_diagnosis import GroupDiagnosis, explain, from_diagnosis
 from holdfast.v1 import groups_pb2
 
 TENANTS = GroupDefinition(topics=["t"], ordering="key", fair_by="customer")
@@ -23,49 +23,75 @@ def found(bottleneck: str, **fields: object) -> GroupDiagnosis:
 @pytest.mark.parametrize(
     ("diagnosis", "words"),
     [
-        (found("NONE"), "no record waits for a worker"),
+        (found("NONE"), "No record waits for a worker."),
         (
             found("LEADER"),
-            "more workers would not help: 1,200 records wait, and the leader cannot keep up; "
-            "`holdfast doctor` names the busiest groups",
+            "1,200 records wait, and the leader cannot keep up. More workers would not help. To see the "
+            "busiest groups, run `holdfast doctor`.",
         ),
-        (found("NO_MEMBERS"), "1,200 records wait, and the group has no members: start a worker"),
+        (found("NO_MEMBERS"), "1,200 records wait, and the group has no members. Start a worker."),
         (
-            found("WORKERS", records_per_second=20, seconds_per_record=0.4),
-            "more workers would help: all are busy (8 of 8 slots), and 1,200 records wait; 20 records are "
-            "handled in a second, 400ms for each: 60 s for those that are there",
+            found("NO_MEMBERS", seconds_since_crash=15),
+            "1,200 records wait, and the group has no members. A worker died 15 s ago. Look for the cause in "
+            "the worker's log, and check that the worker is restarted.",
+        ),
+        (
+            found("WORKERS", records_per_second=1.7, seconds_per_record=4.765),
+            "1,200 records wait, because the workers are busy (8 of 8 slots). The group handles 1.7 records "
+            "a second, and each takes about 5 s. The present backlog needs about 12 min. More workers would "
+            "help.",
         ),
         (
             found("WORKERS", name=b"acme", held_up=900),
-            "more workers would help: all are busy (8 of 8 slots), and 1,200 records wait, most of them "
-            "of tenant acme",
+            "1,200 records wait, because the workers are busy (8 of 8 slots). Most of these records belong "
+            "to tenant acme. More workers would help.",
         ),
         (
-            found("KEY", name=b"a\x1b[2J", held_up=900),
-            r"more workers would not help: of 1,200 records about 900 are of key a\x1b[2J, and are handled "
-            "one after the other",
-        ),
-        (
-            found("KEY", name=b"acme", held_up=900, records_per_second=20, seconds_per_record=0.4),
-            "more workers would not help: of 1,200 records about 900 are of key acme, and are handled one "
-            "after the other; 20 records are handled in a second, 400ms for each: 6 min for "
-            "those that are there",
+            found("KEY", name=b"a\x1b[2J", held_up=900, records_per_second=20, seconds_per_record=0.4),
+            r"1,200 records wait. About 900 of them have key a\x1b[2J, and must run one at a time. The group "
+            "handles 20 records a second, and each takes about 400 ms. The present backlog needs about 6 "
+            "min. More workers would not help. Make the handler faster, or spread the records over more "
+            "keys.",
         ),
         (
             found("TENANT_LIMIT", name=b"", held_up=900),
-            "more workers would not help: 900 records of no tenant (without header customer) wait for the "
-            "group's limits",
+            "900 records wait for the limits of the unnamed tenant (no header customer). More workers would "
+            "not help. To go faster, raise the group's `tenant_rate` or `tenant_concurrency`.",
         ),
         (
             found("RECORD", held_up=1, place=groups_pb2.RetryPlace(topic="orders", partition=3, offset=17)),
-            "more workers would not help: 1 record or more wait for orders[3]@17, which failed, is parked or "
-            "takes long; see holdfast group retries billing",
+            "The record orders[3]@17 has failed, is parked or is slow. At least 1 record waits. More workers "
+            "would not help. To see the errors, run `holdfast group retries billing`.",
         ),
     ],
     ids=lambda it: it.bottleneck if isinstance(it, GroupDiagnosis) else "",
 )
 def test_in_words(diagnosis: GroupDiagnosis, words: str) -> None:
     assert diagnosis.in_words(TENANTS) == words
+
+
+@pytest.mark.parametrize(
+    ("diagnosis", "severity"),
+    [
+        (found("NONE", seconds_since_crash=1), "good"),
+        (found("WORKERS", overdue_seconds=59), "wait"),
+        (found("RATE_LIMIT"), "wait"),
+        (found("POSTPONING", postponed_share=1, overdue_seconds=600), "wait"),
+        (found("WORKERS", overdue_seconds=60), "warn"),
+        (found("NONE", stuck=1), "warn"),
+        (found("POSTPONING", postponed_share=1, stuck=1), "warn"),
+        (found("RESTING", postponed_share=1, open_breakers=1), "warn"),
+        (found("RECORD", status="RECORD_STATUS_STUCK", stuck=1, records_per_second=5), "warn"),
+        (found("WORKERS", stalled_members=["a"], members=2), "warn"),
+        (found("WORKERS", stalled_members=["a"], members=1), "bad"),
+        (found("RECORD", status="RECORD_STATUS_STUCK", stuck=1), "bad"),
+        (found("RESTING", open_breakers=1), "bad"),
+        (found("NO_MEMBERS"), "bad"),
+        (found("DELIVERY", suspects=1, seconds_since_crash=1), "bad"),
+    ],
+)
+def test_severity(diagnosis: GroupDiagnosis, severity: str) -> None:
+    assert explain(diagnosis).severity == severity
 
 
 @pytest.mark.parametrize("number", groups_pb2.Bottleneck.values())

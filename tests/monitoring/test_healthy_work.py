@@ -80,7 +80,7 @@ async def test_a_hang_without_a_declared_time_is_stuck_while_other_calls_succeed
     (found,) = (await check_up(bus, limit=3)).findings
     assert (found.title[:22], found.command) == ("Key ada has been stuck", "holdfast group describe g")
     words = (await bus.diagnose_group("g")).in_words()
-    assert words == "no record waits for a worker, but 1 record is stuck; the oldest is t[0]@0"
+    assert words.startswith("No record waits for a worker, but 1 record is stuck. The oldest is t[0]@0.")
 
 
 async def test_an_extension_declares_a_time(world):
@@ -131,8 +131,47 @@ async def test_postponed_records_and_those_behind_them_are_waiting(world, orderi
     for _ in range(2):
         await test.advance(1000)
         assert (set(await statuses(bus)), await findings(bus)) == ({"waiting"}, [])
-        assert "which its handler has postponed" in (await bus.diagnose_group("g")).in_words()
+        words = (await bus.diagnose_group("g")).in_words()
+        assert "which its handler has postponed" in words or "the handlers postpone their records" in words
         test.restart_broker()
+
+
+@pytest.mark.parametrize("ordering", ["key", "none"])
+@pytest.mark.parametrize(
+    "error", [RetryLater(5), ParkRecord(5), ParkRecord()], ids=["retry", "park", "for good"]
+)
+async def test_more_workers_help_only_once_the_calls_are_no_longer_postponed(world, ordering, error):
+    test, bus = world
+    refuses = True
+
+    @test.subscriber("t", ordering=ordering, concurrency=2, **QUIET)
+    async def work(value: int):
+        await bus.clock.sleep(4)
+        if refuses:
+            raise error
+
+    await bus.publish_many("t", range(200), range(200))
+    for _ in range(3):
+        await test.advance(9)
+        found = await bus.diagnose_group("g")
+        assert (found.bottleneck, found.postponed_share, found.more_workers_help) == ("postponing", 1, False)
+    refuses = False
+    await test.advance(30)
+    assert (await bus.diagnose_group("g")).more_workers_help
+
+
+async def test_one_record_that_is_polled_often_does_not_hide_busy_workers(world):
+    test, bus = world
+    await bus.create_group("g", GroupDefinition(topics="t", ordering="none"))
+    await bus.publish_many("t", range(2))
+    async with bus.join("g", max_in_flight=1) as member:
+        records = aiter(member)
+        await (await anext(records)).ack()
+        for _ in range(5):
+            await (await anext(records)).nack(delay=0)
+        await bus.publish_many("t", range(50))
+        await test.advance(1)
+        assert (await bus.diagnose_group("g")).more_workers_help
 
 
 async def test_a_record_that_is_postponed_for_ever_is_stuck_after_an_hour(world):
@@ -255,7 +294,7 @@ async def test_the_diagnosis_names_a_topic_that_no_worker_reads(world, ordering)
     await test.advance(5)
     found = await bus.diagnose_group("g")
     assert (found.bottleneck, found.more_workers_help) == ("no members", True)
-    assert found.in_words().startswith("no worker reads topic refunds, which has 3 records")
+    assert found.in_words().startswith("No worker reads topic refunds, in which 3 records wait")
 
 
 @pytest.mark.release

@@ -1,7 +1,7 @@
 """During an incident, diagnoses, findings and warnings name the cause."""
 
 from dataclasses import replace
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -27,12 +27,12 @@ async def world():
 @pytest.mark.parametrize(
     ("bad", "breaker", "seconds", "cause"),
     [
-        (12, None, 40, "every call fails with ConnectionError; 12 records wait"),
+        (12, None, 40, "every call fails with ConnectionError, and 12 records wait"),
         (
             12,
             Breaker(failures=3, rest=60),
             1,
-            "ConnectionError; an open breaker stops 1 of 1 worker",
+            "ConnectionError, an open breaker stops 1 of 1 worker",
         ),
         (1, None, 40, "has been stuck in ledger"),
     ],
@@ -190,7 +190,7 @@ async def test_mixed_errors_are_not_reported_as_one(world):
 
     await bus.publish_many("orders", list(range(6)))
     await test.advance(2)
-    assert "fails with KeyError or ValueError;" in (await bus.diagnose_group("ledger")).in_words()
+    assert "fails with KeyError or ValueError." in (await bus.diagnose_group("ledger")).in_words()
 
 
 async def test_dead_letters_of_one_batch_decode_it_once(world):
@@ -222,7 +222,7 @@ async def test_an_open_breaker_and_its_error_are_still_named_after_an_operators_
     await bus.discard_record("ledger", (await bus.retries("ledger"))[0])
     await test.advance(1)
     words = (await bus.diagnose_group("ledger")).in_words()
-    assert words.endswith("with ConnectionError; an open breaker stops 1 of 1 worker; 11 records wait")
+    assert "with ConnectionError. An open breaker stops 1 of 1 worker. 11 records wait." in words
 
 
 @pytest.mark.parametrize("breaker", [False, True])
@@ -237,3 +237,23 @@ async def test_the_brokers_tell_an_open_breaker_from_another_pause(world, breake
         member.resume()
         await test.advance(1)
         assert (await bus.diagnose_group("ledger")).open_breakers == 0
+
+
+async def test_the_doctor_does_not_advise_starting_a_worker_that_keeps_crashing(world, monkeypatch):
+    test, bus = world
+    await bus.create_group(
+        "ledger", holdfast.GroupDefinition(topics="orders", ordering="none", ack_timeout=5)
+    )
+    await bus.publish_many("orders", range(8))
+    for _ in range(2):
+        await bus.receive("ledger", 100)
+        await test.advance(100)
+
+    async def advice():
+        return " ".join(each.advice for each in (await check_up(bus, limit=3)).findings)
+
+    assert "Start a worker" in await advice()
+    crashed = replace(await bus.diagnose_group("ledger"), seconds_since_crash=5)
+    monkeypatch.setattr(bus, "diagnose_group", AsyncMock(return_value=crashed))
+    assert "Workers keep crashing" in await advice()
+    assert "Start a worker" not in await advice()

@@ -21,8 +21,8 @@ def test_the_diagnosis_and_the_log_name_a_hang_until_it_ends(way, ordering, capl
         for _ in range(5):
             await asyncio.sleep(0.7)
             words = (await it.bus.diagnose_group("g")).in_words()
-            assert words.startswith(f"worker {member.name or member.id} has exceeded max_lease")
-            assert "restart" in words
+            assert words.startswith(f"Worker {member.name or member.id} has exceeded max_lease")
+            assert "Restart" in words
         assert caplog.text.count("has held t[0]@0 for more than the group's max_lease") == (way == "join")
         it.gate.set()
         await asyncio.sleep(3)

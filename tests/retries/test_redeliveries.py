@@ -8,10 +8,15 @@ import pytest
 
 from holdfast import GroupDefinition, connect
 from holdfast.cli.output import groups as output
+from holdfast.client.model.group_diagnosis import from_diagnosis
 from holdfast.client.model.groups import from_group
 from holdfast.cluster.delivery.events import RecordsReturned
+from holdfast.cluster.delivery.group.reports.diagnosis import diagnose
 from holdfast.cluster.state.group_view import group_message
+from holdfast.cluster.state.redeliveries import Cause
 from holdfast.testing import TestBus
+from holdfast.text.redeliveries import redelivery_in_words
+from holdfast.text.time_text import epoch_us
 from holdfast.v1 import bus_pb2
 from tests.support.live_kit import GROUP, Client, World, definition
 from tests.support.waiting import eventually
@@ -82,13 +87,39 @@ def test_a_dead_letter_is_no_redelivery():
     assert (described(world).redeliveries["failure"], len(world.letters("dead"))) == (8, 2)
 
 
+def test_a_diagnosis_says_that_workers_keep_crashing_after_the_second_crash_and_not_for_ever():
+    def words(seconds):
+        now_us = epoch_us(described(world).last_redelivery_at["death"]) + seconds * 1_000_000
+        found = from_diagnosis(GROUP, world.read(lambda it: diagnose(it, GROUP, None, world.now, now_us)))
+        assert found.more_workers_help
+        return found.in_words()
+
+    world, member = holding_ten()
+    member.disconnect()
+    world.advance(3)
+    assert "has no members. A worker died 15 s ago." in words(15)
+    successor = Client(world, "b", definition=definition(ack_timeout_ms=5_000))
+    world.advance(1)
+    successor.disconnect()
+    world.advance(3)
+    assert words(300).startswith("Workers keep crashing. A worker died 5 min ago.")
+    assert "Start a worker" not in words(300)
+    assert words(400).endswith("Start a worker.")
+
+
 def test_the_command_shows_the_causes(capsys):
     world, member = holding_ten()
     member.disconnect()
     world.advance(2)
     output.group_result(described(world)).print()
-    assert ["death", "10"] in [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
+    assert "10 deliveries were repeated because a worker died" in capsys.readouterr().out
     assert output.as_dict(described(world))["redeliveries"]["death"]["records"] == 10
+
+
+@pytest.mark.parametrize("cause", [*Cause, "of_a_later_release"])
+def test_each_known_cause_has_a_sentence_of_its_own(cause):
+    facts, _ = redelivery_in_words("g", cause, 1)
+    assert facts.startswith("1 delivery was repeated because") == isinstance(cause, Cause)
 
 
 def test_the_command_does_not_present_a_returned_prefetch_as_failures(capsys):
@@ -97,7 +128,7 @@ def test_the_command_does_not_present_a_returned_prefetch_as_failures(capsys):
     world.advance(2)
     output.group_result(described(world)).print()
     shown = " ".join(capsys.readouterr().out.split())
-    assert "a retry, or a wait behind one 10" in shown
+    assert "10 deliveries were repeated because a call failed or asked for a wait" in shown
     assert "have not failed" in shown
     assert output.as_dict(described(world))["redeliveries"]["failure"]["records"] == 10
 

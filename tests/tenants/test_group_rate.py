@@ -100,7 +100,7 @@ async def test_a_limit_is_named_as_the_bottleneck_and_changes_at_once(client, te
     await test.advance(5)
     found = await client.diagnose_group("api")
     assert (len(calls), found.bottleneck) == (1, "rate limit")
-    assert "more workers would not help: 29 records wait for the group's rate limit" in found.in_words()
+    assert "29 records wait for the group's rate limit" in found.in_words()
     await client.put_group("api", GroupDefinition(topics="jobs", rate_limit=1))
     await test.advance(5.5)
     assert len(calls) == 7

@@ -19,6 +19,7 @@ def as_dict(found: GroupDiagnosis) -> dict[str, Any]:
         "failing_share": found.failing_share,
         "error": found.error or None,
         **attributes(found, "paused_members open_breakers held_up suspects stuck overdue_seconds status"),
+        **attributes(found, "postponed_share seconds_since_crash"),
         "stalled_members": list(found.stalled_members),
         "holding_members": list(found.holding_members),
         "retention_used": dict(found.retention_used),

@@ -12,6 +12,7 @@ from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, GroupPosition, 
 from holdfast.cli.output import group_diagnosis
 from holdfast.cli.output.printing import Verbatim, attributes, quoting, shown_time
 from holdfast.cli.output.results import Note, Result, Table, Text
+from holdfast.client.model.group_diagnosis import explain
 from holdfast.operations.findings import quotes_of
 from holdfast.operations.records import Labels
 from holdfast.settings.groups import GROUP_SETTINGS
@@ -21,7 +22,7 @@ from holdfast.text.durations import human_duration
 from holdfast.text.pauses import paused_since
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, preview, readable
-from holdfast.text.redeliveries import NOT_ALL_FAILED, cause_in_words
+from holdfast.text.redeliveries import redelivery_in_words
 from holdfast.text.shell import command
 
 
@@ -90,7 +91,10 @@ def _describe(
 ) -> Iterator[Text]:
     yield f"{group.name}: {_summary(group)}"
     if diagnosis is not None:
-        yield quoting(diagnosis.in_words(group.definition), *quotes_of(diagnosis))
+        _, facts, advice = explain(diagnosis, group.definition)
+        yield quoting(facts, *quotes_of(diagnosis))
+        if advice:
+            yield advice
         if diagnosis.retention_used:
             yield f"warning: {diagnosis.retention_in_words()}"
     elif group.paused_at is not None:
@@ -106,16 +110,11 @@ def _describe(
             yield f"member {member.id} names {', '.join(dropped)}, which the group no longer reads"
     if position is not None and position.topics:
         yield f"to return to the present position: {command('group seek', group.name, to=position)}"
-    if group.redeliveries:
-        yield Table(
-            ["DELIVERED AGAIN AFTER", "RECORDS", "LAST"],
-            [
-                [cause_in_words(cause), n, shown_time(group.last_redelivery_at[cause])]
-                for cause, n in group.redeliveries.items()
-            ],
-        )
-    if "failure" in group.redeliveries:
-        yield NOT_ALL_FAILED
+    for cause, records in group.redeliveries.items():
+        facts, advice = redelivery_in_words(group.name, cause, records)
+        yield f"{facts} That last happened at {shown_time(group.last_redelivery_at[cause])}."
+        if advice:
+            yield f"  {advice}"
     if group.members:
         yield Table(
             ["MEMBER", "NAME", "KIND", "GRACE", "JOINED"],
@@ -146,6 +145,7 @@ def retry_dict(record: RetryingRecord) -> dict[str, Any]:
         **attributes(record, "topic partition offset attempts losses parked due_at first_failed_at"),
         "errors": [{"at": at, "error": error} for at, error in record.errors],
         **({"traceback": record.traceback} if record.traceback else {}),
+        **({"postponed": True} if record.postponed else {}),
     }
 
 

@@ -8,10 +8,11 @@ from typing import Literal, TypeAlias
 
 from holdfast.client.model.groups import GroupDefinition
 from holdfast.client.model.times import moment
+from holdfast.text.explanations import Explanation, sentences
 from holdfast.text.pauses import paused_since
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
-from holdfast.text.rounding import duration
+from holdfast.text.rounding import duration, number
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
 from holdfast.v1 import groups_pb2
@@ -31,9 +32,16 @@ Bottleneck: TypeAlias = Literal[
     "paused",
     "leader",
     "receiver limit",
+    "postponing",
     "unknown",
 ]
 RecordStatus: TypeAlias = Literal["running", "waiting", "retrying", "stuck"]
+
+#: A group is reported as behind when its oldest unsettled record is this many seconds old.
+BEHIND_SECONDS = 60
+#: A crash counts as recent for this long, because Kubernetes waits up to five minutes before a restart.
+_RECENT_CRASH_SECONDS = 360
+_NO_MORE_WORKERS = "more workers would not help"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +66,7 @@ class GroupDiagnosis:
             * "paused": the group has been paused since ``paused_at``, whether or not records wait.
             * "leader": the leader cannot keep up, because its event loop is saturated.
             * "receiver limit": callers of ``receive`` have reached ``delivery.max_receivers_per_group``.
+            * "postponing": most of the latest calls have postponed or parked their records.
             * "unknown": the broker is of a later release.
         lag: the number of unsettled records.
         waiting: the unsettled records that no handler is working on, including prefetched ones.
@@ -81,6 +90,9 @@ class GroupDiagnosis:
             size, with the used share, the worst first. A group that is catching up has none.
         stalled_members: up to ten busy members that have finished no call since they exceeded ``max_lease``.
         holding_members: for "paused", up to ten members that still hold records.
+        postponed_share: the share of the latest calls that postponed or parked their records, if most did
+            and records wait; otherwise 0.
+        seconds_since_crash: the time since a worker last died while it held records, or None.
     """
 
     group: str
@@ -107,6 +119,8 @@ class GroupDiagnosis:
     paused_at: datetime | None = None
     stalled_members: tuple[str, ...] = ()
     holding_members: tuple[str, ...] = ()
+    postponed_share: float = 0.0
+    seconds_since_crash: float | None = None
 
     @property
     def more_workers_help(self) -> bool:
@@ -114,35 +128,13 @@ class GroupDiagnosis:
         return self.bottleneck in ("workers", "no members")
 
     def in_words(self, definition: GroupDefinition | None = None) -> str:
-        """Say whether more workers would help, or what else the group waits for.
+        """Say what the group waits for, and then what to do. The sentences may change in any release.
 
         Args:
             definition: the group's definition, to distinguish tenants from keys.
         """
-        if self.paused_at is not None:
-            wait = f"{counted(self.waiting, 'record')} {'waits' if self.waiting == 1 else 'wait'}"
-            held = (
-                f"; records are in flight at {_workers(self.holding_members)}" if self.holding_members else ""
-            )
-            return f"{paused_since(self.paused_at)}; {wait} for `{command('group resume', self.group)}`{held}"
-        has_failed = self.bottleneck == "resting" and (self.error or self.open_breakers)
-        suspects = f"; {self.suspects_in_words()}" if self.suspects else ""
-        if self.failing_share or self.bottleneck == "failing" or has_failed:
-            return _failures(self) + suspects
-        if self.stalled_members:
-            return f"{self.stall_in_words()}; restart a worker whose call hangs{suspects}"
-        cause = _cause(self, definition)
-        # Suspects take precedence over a rate limit, because any delivery briefly seems to use that limit up.
-        if suspects and self.bottleneck in ("none", "record", "delivery", "rate limit"):
-            return f"{self.suspects_in_words()}, so fewer records run at once"
-        if self.bottleneck in ("none", "no members"):
-            return cause + suspects
-        if self.bottleneck == "workers":
-            cause = f"more workers would help: {cause}"
-        elif self.bottleneck != "unknown":
-            cause = f"more workers would not help: {cause}"
-        # No time is estimated while suspects are checked, because the present pace is misleading.
-        return cause + (_pauses(self) if self.open_breakers else "") + (suspects or _pace(self))
+        _, facts, advice = explain(self, definition)
+        return f"{facts} {advice}".rstrip()
 
     def retention_in_words(self) -> str:
         """Warn of the topic in which retention comes closest to an unsettled record, or return ""."""
@@ -177,6 +169,7 @@ _BOTTLENECKS: dict[int, Bottleneck] = {
     groups_pb2.BOTTLENECK_PAUSED: "paused",
     groups_pb2.BOTTLENECK_LEADER: "leader",
     groups_pb2.BOTTLENECK_RECEIVER_LIMIT: "receiver limit",
+    groups_pb2.BOTTLENECK_POSTPONING: "postponing",
 }
 RECORD_STATUSES: dict[int, RecordStatus] = {
     groups_pb2.RECORD_STATUS_RUNNING: "running",
@@ -214,107 +207,233 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
         paused_at=moment(message.paused_at_us) if message.paused_at_us else None,
         stalled_members=tuple(message.stalled_members),
         holding_members=tuple(message.holding_members),
+        postponed_share=message.postponed_share,
+        seconds_since_crash=message.seconds_since_crash if message.HasField("seconds_since_crash") else None,
     )
+
+
+def explain(found: GroupDiagnosis, definition: GroupDefinition | None = None) -> Explanation:
+    """Explain the most urgent thing that a diagnosis shows."""
+    if found.paused_at is not None:
+        held = f"records are in flight at {_workers(found.holding_members)}" if found.holding_members else ""
+        facts = sentences(f"the group has been {paused_since(found.paused_at)}", _wait(found.waiting), held)
+        return Explanation("warn", facts, f"To resume it, run `{command('group resume', found.group)}`.")
+    if trouble := _of_crashes(found) or _of_failures(found) or _of_absence(found):
+        return trouble
+    suspects = _suspects(found)
+    # Suspects take precedence over a rate limit, because any delivery briefly seems to use that limit up.
+    if suspects and found.bottleneck in ("none", "record", "delivery", "rate limit"):
+        advice = "The check ends by itself. Find out why the workers ended or fell silent."
+        return Explanation("warn", sentences(f"{suspects}, so fewer records run at once"), advice)
+    if found.bottleneck == "none" or found.status == "stuck":
+        return _of_stuck(found)
+    is_postponing = found.bottleneck == "postponing" or (found.postponed_share and found.status != "running")
+    cause, remedy = _postponing(found) if is_postponing else _cause(found, definition)
+    problems = [_pauses(found) if found.open_breakers else "", suspects, _stuck(found) if found.stuck else ""]
+    # No time is estimated while records are checked or postponed, because the present pace is misleading.
+    pace = () if suspects or is_postponing or found.bottleneck in ("record", "resting") else _pace(found)
+    is_late = (found.overdue_seconds or 0) >= BEHIND_SECONDS or found.status == "retrying"
+    is_at_limit = found.bottleneck in ("leader", "receiver limit")
+    needs_look = any(problems) or is_at_limit or (is_late and not is_postponing)
+    verdict = "" if found.bottleneck in ("workers", "unknown") else _NO_MORE_WORKERS
+    return Explanation(
+        "warn" if needs_look else "wait", sentences(cause, *problems, *pace), sentences(verdict, remedy)
+    )
+
+
+def keeps_crashing(found: GroupDiagnosis) -> bool:
+    """Tell whether several workers have died with the same records, and the last one did so recently."""
+    return bool(found.suspects and _recent_crash(found)) and found.paused_at is None
+
+
+def outage_in_words(found: GroupDiagnosis) -> str:
+    """Say in one sentence how the calls fail, which workers have stopped, and what waits."""
+    causes = ", ".join(filter(None, (_failures(found), _pauses(found), _suspects(found))))
+    return f"{causes}, and {_wait(found.lag)}"
+
+
+def _of_crashes(found: GroupDiagnosis) -> Explanation | None:
+    if not keeps_crashing(found):
+        return None
+    facts = sentences(
+        "workers keep crashing",
+        _recent_crash(found),
+        f"the brokers are checking {counted(found.suspects, 'record')} that may be the cause",
+        _failures(found),
+        _wait(found.lag) + ("" if found.members else ", and no worker runs now"),
+    )
+    advice = "Look for the cause in the workers' logs, and check their memory limit."
+    return Explanation("bad", facts, f"{advice} To see the suspected records, run {_retries(found)}.")
+
+
+def _of_failures(found: GroupDiagnosis) -> Explanation | None:
+    if _failures(found):
+        facts = sentences(_failures(found), _pauses(found), _wait(found.lag), _suspects(found))
+        advice = f"Check the handler and the services it calls. To see the errors, run {_retries(found)}."
+        return Explanation("bad", facts, advice)
+    if found.stalled_members:
+        severity: Literal["bad", "warn"] = "bad" if len(found.stalled_members) >= found.members else "warn"
+        facts = sentences(found.stall_in_words(), _suspects(found))
+        return Explanation(severity, facts, "Restart a worker whose call hangs.")
+    return None
+
+
+def _of_absence(found: GroupDiagnosis) -> Explanation | None:
+    if found.bottleneck != "no members":
+        return None
+    cause, advice = f"{_wait(found.waiting)}, and the group has no members", "Start a worker."
+    if found.place:
+        cause = f"no worker reads topic {found.place[0]}, in which {_wait(found.held_up)}"
+        advice = "Start a worker that reads this topic."
+    if crash := _recent_crash(found):
+        advice = "Look for the cause in the worker's log, and check that the worker is restarted."
+    return Explanation("bad", sentences(cause, crash, _suspects(found)), advice)
+
+
+def _of_stuck(found: GroupDiagnosis) -> Explanation:
+    place = format_place(*found.place) if found.place else ""
+    advice = "To see the error, or the worker whose call hangs, run `holdfast doctor`."
+    if found.bottleneck != "none":
+        among = f"it is one of {found.stuck:,} stuck records" if found.stuck > 1 else ""
+        facts = sentences(f"the record {place} is stuck", among, _wait(found.waiting))
+        stands_still = found.lag > found.stuck and not found.records_per_second
+        return Explanation(
+            "bad" if stands_still else "warn", facts, f"{sentences(_NO_MORE_WORKERS)} {advice}"
+        )
+    if not found.stuck:
+        return Explanation("good", "No record waits for a worker.")
+    oldest = place and f"the oldest is {place}"
+    return Explanation(
+        "warn", sentences(f"no record waits for a worker, but {_stuck(found)}", oldest), advice
+    )
+
+
+def _postponing(found: GroupDiagnosis) -> tuple[str, str]:
+    calls = "every call" if found.postponed_share == 1 else f"{found.postponed_share:.0%} of the calls"
+    return (
+        f"{_wait(found.waiting)}, because the handlers postpone their records in {calls}",
+        "if a service refuses the calls, set the group's `rate_limit` below that service's quota",
+    )
+
+
+def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> tuple[str, str]:
+    """Return what the records wait for, and the remedy."""
+    wait, name = _wait(found.waiting), _name(found, definition)
+    topic, partition, offset = found.place or ("", 0, 0)
+    place = format_place(topic, partition, offset)
+    match found.bottleneck:
+        case "workers" if not found.busy:
+            return f"{wait}, and no worker asks for records at this moment", "more workers would help"
+        case "workers":
+            most = f". Most of these records belong to {name}" if found.name is not None else ""
+            return (
+                f"{wait}, because the workers are busy ({found.busy:,} of {found.handlers:,} slots){most}",
+                "more workers would help",
+            )
+        case "partitions":
+            return (
+                f"{wait}, because each partition runs one call at a time. The partition {topic}[{partition}] "
+                "is furthest behind",
+                "to spread the work, use more partitions or ordering by key",
+            )
+        case "key":
+            return (
+                f"{wait}. About {found.held_up:,} of them have {name}, and must run one at a time",
+                "make the handler faster, or spread the records over more keys",
+            )
+        case "tenant limit":
+            return (
+                f"{_wait(found.held_up)} for the limits of {name}",
+                "to go faster, raise the group's `tenant_rate` or `tenant_concurrency`",
+            )
+        case "rate limit":
+            return f"{wait} for the group's rate limit", "to go faster, raise the group's `rate_limit`"
+        case "record" if found.status == "running":
+            return f"{wait} for {place}, which is running within its time", ""
+        case "record" if found.status == "waiting":
+            return f"{wait}, including {place}, which its handler has postponed", ""
+        case "record":
+            return (
+                f"the record {place} has failed, is parked or is slow. At least {_wait(found.held_up)}",
+                f"to see the errors, run {_retries(found)}",
+            )
+        case "resting":
+            return f"{wait}, but the workers have paused", "if that is not intended, check their logs"
+        case "delivery":
+            return f"{wait}, although slots are free", "if this lasts, check the brokers and the network"
+        case "leader":
+            return (
+                f"{wait}, and the leader cannot keep up",
+                "to see the busiest groups, run `holdfast doctor`",
+            )
+        case "receiver limit":
+            return (
+                f"{wait}, but no further call of Receive may hold records",
+                "let each call take more records, or raise the brokers' `delivery.max_receivers_per_group`",
+            )
+    return f"{wait} for a cause that only a later release knows", "upgrade this client to see the cause"
+
+
+def _wait(records: int) -> str:
+    return f"{counted(records, 'record')} {'waits' if records == 1 else 'wait'}"
+
+
+def _stuck(found: GroupDiagnosis) -> str:
+    return f"{counted(found.stuck, 'record')} {'is' if found.stuck == 1 else 'are'} stuck"
+
+
+def _suspects(found: GroupDiagnosis) -> str:
+    return found.suspects_in_words() if found.suspects else ""
+
+
+def _retries(found: GroupDiagnosis) -> str:
+    return f"`{command('group retries', found.group)}`"
 
 
 def _workers(names: tuple[str, ...]) -> str:
     return ("worker " if len(names) == 1 else "workers ") + ", ".join(readable(it.encode()) for it in names)
 
 
+def _recent_crash(found: GroupDiagnosis) -> str:
+    seconds = found.seconds_since_crash
+    if seconds is None or seconds > _RECENT_CRASH_SECONDS:
+        return ""
+    return f"a worker died {duration(max(1, seconds))} ago"
+
+
 def _failures(found: GroupDiagnosis) -> str:
-    text = "every call fails" if found.failing_share == 1 else f"{found.failing_share:.0%} of the calls fail"
-    text = text if found.failing_share else "calls have failed"
-    text += f" with {readable(found.error.encode())}" if found.error else ""
-    text += _pauses(found) if found.paused_members else ""
-    return f"{text}; {counted(found.lag, 'record')} {'waits' if found.lag == 1 else 'wait'}"
+    error = f" with {readable(found.error.encode())}" if found.error else ""
+    if share := found.failing_share:
+        return ("every call fails" if share == 1 else f"{share:.0%} of the calls fail") + error
+    if found.postponed_share:  # `RetryLater` opens a breaker too.
+        return ""
+    has_failed = found.bottleneck == "resting" and (found.error or found.open_breakers)
+    return f"calls have failed{error}" if has_failed or found.bottleneck == "failing" else ""
 
 
 def _pauses(found: GroupDiagnosis) -> str:
     reason = "an open breaker" if found.open_breakers else "a pause (or a breaker before release 0.6)"
     stopped = found.open_breakers or found.paused_members
-    return f"; {reason} stops {stopped} of {counted(found.members, 'worker')}"
-
-
-def _cause(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
-    waiting, held_up = counted(found.waiting, "record"), counted(found.held_up, "record")
-    name = _name(found, definition)
-    topic, partition, offset = found.place or ("", 0, 0)
-    wait = "waits" if found.waiting == 1 else "wait"
-    match found.bottleneck:
-        case "none":
-            verb = "is" if found.stuck == 1 else "are"
-            stuck = f", but {counted(found.stuck, 'record')} {verb} stuck" if found.stuck else ""
-            oldest = f"; the oldest is {format_place(topic, partition, offset)}" if topic else ""
-            return f"no record waits for a worker{stuck}{oldest}"
-        case "no members" if topic:
-            return f"no worker reads topic {topic}, which has {held_up} for the group: start one that does"
-        case "no members":
-            return f"{waiting} {wait}, and the group has no members: start a worker"
-        case "workers" if not found.busy:
-            return f"{waiting} {wait}, and no worker asks for records at this moment"
-        case "workers":
-            most = f", most of them of {name}" if found.name is not None else ""
-            return f"all are busy ({found.busy:,} of {found.handlers:,} slots), and {waiting} {wait}{most}"
-        case "partitions":
-            return (
-                f"each partition that is behind has a member to itself, and {topic}/{partition} is furthest "
-                "behind; more partitions or ordering by key would spread the work"
-            )
-        case "key":
-            return f"of {waiting} about {found.held_up:,} are of {name}, and are handled one after the other"
-        case "tenant limit":
-            return f"{held_up} of {name} wait for the group's limits"
-        case "rate limit":
-            return f"{waiting} {wait} for the group's rate limit"
-        case "record" if found.status in ("running", "waiting"):
-            why = "is running within its time" if found.status == "running" else "its handler has postponed"
-            return f"{waiting} {wait} for {format_place(topic, partition, offset)}, which {why}"
-        case "record" if found.status == "stuck":
-            among = f" (one of {found.stuck:,} stuck records)" if found.stuck > 1 else ""
-            return (
-                f"{waiting} {wait}, and {format_place(topic, partition, offset)} is stuck{among}; "
-                "`holdfast doctor` names the error, or the worker whose call hangs"
-            )
-        case "record":
-            return (
-                f"{held_up} or more wait for {format_place(topic, partition, offset)}, which failed, "
-                "is parked or takes "
-                f"long; see {command('group retries', found.group)}"
-            )
-        case "resting":
-            return f"{waiting} {wait}, but members ask for none: they are paused, or a breaker is open"
-        case "delivery":
-            return f"{waiting} {wait}, although slots are free; if it stays so, brokers or network are slow"
-        case "leader":
-            return (
-                f"{waiting} {wait}, and the leader cannot keep up; `holdfast doctor` names the busiest groups"
-            )
-        case "receiver limit":
-            return (
-                f"{waiting} {wait}, but no further call of Receive may hold records; let each call take more "
-                "records, or raise the brokers' setting delivery.max_receivers_per_group"
-            )
-    return (
-        f"{waiting} {wait}; the broker is of a later release, and names a cause that this one does not know"
-    )
+    return f"{reason} stops {stopped} of {counted(found.members, 'worker')}" if stopped else ""
 
 
 def _name(found: GroupDiagnosis, definition: GroupDefinition | None) -> str:
     by = None if definition is None else definition.fair_by
-    if found.bottleneck == "key" or not by or by == "key":
-        return f"key {readable(found.name or b'')}"
-    return f"tenant {readable(found.name)}" if found.name else f"no tenant (without header {by})"
+    is_key = found.bottleneck == "key" or not by or by == "key"
+    if found.name:
+        return f"{'key' if is_key else 'tenant'} {readable(found.name)}"
+    if is_key or found.name is None:  # The caller may lack the grant to see the name.
+        return "one key" if is_key else "one tenant"
+    return f"the unnamed tenant (no header {by})"
 
 
-def _pace(found: GroupDiagnosis) -> str:
-    if found.records_per_second is None:
-        return ""
-    rate = found.records_per_second
-    pace = f"{rate:,.0f}" if rate >= 10 else f"{rate:.2g}"
-    each = found.seconds_per_record
-    took = "" if each is None else f", {duration(each, fine=True)} for each"
+def _pace(found: GroupDiagnosis) -> tuple[str, ...]:
+    rate, each = found.records_per_second, found.seconds_per_record
+    if not rate:
+        return ()
     left = found.lag / rate
     if found.bottleneck == "key":
-        left = max(left, found.held_up * (found.seconds_per_record or 0.0))
-    needed = duration(left, fine=True)
-    return f"; {pace} records are handled in a second{took}: {needed} for those that are there"
+        left = max(left, found.held_up * (each or 0.0))
+    records = "1 record" if number(rate) == "1" else f"{number(rate)} records"
+    took = "" if each is None else f", and each takes about {duration(each)}"
+    return f"the group handles {records} a second{took}", f"the present backlog needs about {duration(left)}"

@@ -266,6 +266,7 @@ class RetryingRecord:
         due_at: the earliest time of the next delivery, or None if the record is parked until it is restored.
         errors: the last five errors, with their times.
         traceback: the traceback of the last error, or empty if unknown.
+        postponed: the last call asked for a wait, with a delay in ``RetryLater`` or ``ParkRecord``.
     """
 
     topic: str
@@ -278,6 +279,7 @@ class RetryingRecord:
     first_failed_at: datetime
     errors: tuple[tuple[datetime, str], ...] = ()
     traceback: str = ""
+    postponed: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -534,6 +536,7 @@ def from_retry(retry: groups_pb2.Retry) -> RetryingRecord:
         first_failed_at=moment(retry.first_failed_us),
         errors=tuple([(moment(each.time_us), each.error) for each in retry.errors]),
         traceback=retry.traceback,
+        postponed=retry.postponed,
     )
 
 

@@ -8,6 +8,7 @@ from typing import Any, Literal
 from fastapi import APIRouter, Request, Response
 
 from holdfast import Client
+from holdfast.client.model.group_diagnosis import explain
 from holdfast.errors import AlreadySettledError, FailedPreconditionError, HoldfastError
 from holdfast.operations.checkup import explain_waits
 from holdfast.operations.delayed_of_group import delayed_of_group, retrying_queues
@@ -90,10 +91,12 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         lags=sorted(lags, key=lambda lag: (-round(lag.seconds), lag.topic, lag.partition)),
         owners={(it.topic, it.partition): names.get(it.owner, it.owner) for it in info.partitions},
         diagnosis=diagnosis,
+        explanation=None if isinstance(diagnosis, HoldfastError) else explain(diagnosis, info.definition),
         in_flight=in_flight_in_words(None if isinstance(in_flight, HoldfastError) else in_flight),
         plots=[] if isinstance(activity, HoldfastError) else group_plots(activity.group_samples),
         stuck=stuck,
         retries=retries,
+        max_gathered=_MAX_GATHERED,
         max_stuck=_MAX_STUCK,
         tables=tables,
         previews=previews,

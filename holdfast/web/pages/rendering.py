@@ -13,7 +13,7 @@ from markupsafe import Markup
 from holdfast.errors import HoldfastError
 from holdfast.text.places import format_place
 from holdfast.text.plain_text import plain, preview
-from holdfast.text.redeliveries import NOT_ALL_FAILED, cause_in_words
+from holdfast.text.redeliveries import redelivery_in_words
 from holdfast.text.rounding import duration, number
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted, human_bytes
@@ -44,7 +44,6 @@ _templates = jinja2.Environment(
 _templates.filters |= {
     "number": number,
     "counted": counted,
-    "cause_in_words": cause_in_words,
     "duration": duration,
     "relative": wording.relative,
     "due": wording.due,
@@ -58,7 +57,7 @@ _templates.globals |= {
     "link": wording.link,
     "command": command,
     "format_place": format_place,
-    "NOT_ALL_FAILED": NOT_ALL_FAILED,
+    "redelivery_in_words": redelivery_in_words,
 }
 
 

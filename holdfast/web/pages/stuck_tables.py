@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from holdfast import RetryingRecord, StuckRecord
 from holdfast.text.places import Place
+from holdfast.text.sizes import counted
 from holdfast.web.pages.error_patterns import is_hidden, pattern_of
 
 _MAX_TABLES = 20
@@ -29,6 +30,29 @@ class Row:
             return ""
         return self.retry.traceback or self.retry.errors[-1][1]
 
+    @property
+    def is_postponed(self) -> bool:
+        """Tell whether the record waits as its handler has asked, and needs nobody."""
+        status = self.stuck and self.stuck.status
+        return status == "waiting" or (status != "stuck" and self.retry is not None and self.retry.postponed)
+
+    @property
+    def badge(self) -> tuple[str, str]:
+        """Return the record's state in a word or two, and its colour."""
+        if self.stuck and self.stuck.status == "running":
+            return "running", "good"
+        if self.is_postponed:
+            return "postponed", "wait"
+        if self.retry is None:
+            return "held", "warn"
+        if self.retry.postponed:
+            return "stuck", "warn"
+        if self.retry.parked:
+            return "parked", "bad"
+        if self.retry.attempts:
+            return counted(self.retry.attempts, "failure"), "warn"
+        return "suspect" if self.retry.losses else "due again", "warn"
+
 
 @dataclass(frozen=True, slots=True)
 class Table:
@@ -37,12 +61,14 @@ class Table:
     Attributes:
         pattern: empty for the records without an error.
         varies: the errors differ in their details.
+        is_postponed: all its records are postponed, so their errors are only reasons for a wait.
     """
 
     pattern: str
     count: int
     varies: bool
     rows: list[Row]
+    is_postponed: bool
 
     @property
     def is_hidden(self) -> bool:
@@ -69,6 +95,7 @@ def tables_of(stuck: Sequence[StuckRecord], retries: Sequence[RetryingRecord]) -
             len(found),
             any(row.error != found[0].error for row in found),
             [row for number, row in enumerate(found) if row.stuck or number < _MIN_ROWS],
+            all(row.is_postponed for row in found),
         )
         for pattern, found in alike.items()
     ]

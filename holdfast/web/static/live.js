@@ -3,7 +3,7 @@
 const REFRESH_MS = 5000;
 const RETRY_MS = 2000;
 const TIMEOUT_MS = 20000;
-const FOCUSABLE = "a, button, [tabindex]";
+const FOCUSABLE = "a, button, summary, [tabindex]";
 const SCROLLABLE = ".map, .scrolls";
 
 export const pause = (milliseconds) => new Promise((resolve) => setTimeout(resolve, milliseconds));
@@ -33,13 +33,14 @@ export async function load(element) {
   }
 }
 
-/** Replace a region, and keep the reader's selection, focus and scroll position. */
+/** Replace a region, and keep the reader's selection, focus, unfolded parts and scroll position. */
 function replace(region, fresh) {
   const selection = getSelection();
   if (!fresh || (!selection.isCollapsed && region.contains(selection.anchorNode))) return;
   const before = [...region.querySelectorAll(FOCUSABLE)];
   const focused = document.activeElement;
   const scrolled = [...region.querySelectorAll(SCROLLABLE)].map((each) => each.scrollLeft);
+  for (const each of fresh.querySelectorAll("details[id]")) each.open = document.getElementById(each.id)?.open;
   region.replaceWith(fresh);
   fresh.querySelectorAll(SCROLLABLE).forEach((each, at) => each.scrollTo(scrolled[at] ?? 0, 0));
   if (before.includes(focused)) {

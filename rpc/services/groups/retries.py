@@ -188,6 +188,7 @@ def fill_retry(retry: groups_pb2.Retry, topic: str, place: PlaceById, row: Retry
     retry.place.partition, retry.place.offset = place[1:]
     retry.attempts, retry.losses = row.attempts, row.losses
     retry.parked = row.state in (State.PARKED, State.PARKED_FOR_GOOD)
+    retry.postponed = row.is_postponed and row.state != State.SUSPECT
     retry.first_failed_us, retry.traceback = row.first_failed_us, row.traceback
     if row.due_us != retries.NEVER_US:
         retry.due_us = row.due_us

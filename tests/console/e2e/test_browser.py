@@ -61,6 +61,12 @@ async def one_click_finds_the_stuck_key(page):
     for text in (STUCK_KEY, STUCK_ERROR, "billing-1", "Since"):
         await expect(page.locator("#stuck")).to_contain_text(text, timeout=PATIENCE_MS)
     await expect(page.locator("#options")).to_contain_text("retried after 100ms to 30s, without limit")
+    default = page.locator("#options").get_by_text("max_retrying")
+    await expect(default).to_be_hidden()
+    await page.get_by_text("options with default values").click()
+    before = await page.query_selector("#group")
+    await before.wait_for_element_state("hidden", timeout=PATIENCE_MS)  # The page has refreshed itself.
+    await expect(default).to_be_visible()
 
 
 async def a_key_is_followed_across_topics(page, bus):

@@ -105,14 +105,15 @@ def test_the_text_output_describes_a_group(alone: Holdfast) -> None:
         "TOPIC  PARTITION  FLOOR  SETTLED ABOVE  RETRYING  OWNER",
         "shop           0      5              0         0",
     ]
-    moved.insert(1, "no record waits for a worker")
+    moved.insert(1, "No record waits for a worker.")
     described = alone("group", "describe", "slow").stdout.splitlines()
     assert "holdfast group seek slow --to position:shop/1@5:" in described.pop(2)
     assert described == moved
-    assert alone("group", "describe", "watch").stdout.splitlines()[:2] == [
+    assert alone("group", "describe", "watch").stdout.splitlines()[:3] == [
         "watch: reads sh?p; at-least-once, ordering partition; failed records are retried after 5s, "
         "without limit; ack timeout 1m",
-        "5 records wait, and the group has no members: start a worker",
+        "5 records wait, and the group has no members.",
+        "Start a worker.",
     ]
     assert alone("group", "delete", "watch", "-y").stdout == "deleted watch\n"
 

@@ -55,6 +55,6 @@ async def test_on_the_command_line(tmp_path: Path) -> None:
         await bus.publish("t", b"2 books")
         holdfast_command = command_line(broker.client_address, tmp_path)
         shown = await asyncio.to_thread(holdfast_command, "group", "describe", "billing")
-        assert "1 record waits, and the group has no members: start a worker" in shown.stdout
+        assert "1 record waits, and the group has no members.\nStart a worker." in shown.stdout
         shown = await asyncio.to_thread(holdfast_command, "group", "describe", "billing", "--json")
         assert json.loads(shown.stdout)["diagnosis"]["more_workers_help"] is True
