@@ -41,6 +41,17 @@ async def test_a_group_gets_what_is_published_before_its_first_member(client, te
     assert await received(client) == ["new", "of a later topic"]
 
 
+async def test_a_record_is_before_the_start_whether_or_not_the_group_has_run(client, test):
+    async def state(offset):
+        (found,) = (await client.find_record("t", 0, offset)).groups
+        return found.caveat or found.stage
+
+    await created_between(client)
+    assert [await state(0), await state(1)] == ["before start", "not delivered"]
+    await received(client)
+    assert await state(0) == "before start"
+
+
 def test_a_handler_gets_them_too_and_a_new_definition_keeps_the_start():
     async def story(bus, worker):
         await bus.publish("a", "old")

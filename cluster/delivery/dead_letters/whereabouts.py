@@ -14,7 +14,7 @@ from holdfast.cluster.delivery.dead_letters.redrive import Found
 from holdfast.cluster.delivery.dead_letters.search import Search
 from holdfast.cluster.group_definition import Definition, Semantics
 from holdfast.cluster.log_cursor import read_decoded
-from holdfast.cluster.state.group_positions import with_fixed_start
+from holdfast.cluster.state.group_positions import reading_rules, with_fixed_start
 from holdfast.cluster.state.group_view import definition_of, stored
 from holdfast.common.pattern_letters import is_nested
 from holdfast.common.redrives import addressee
@@ -116,6 +116,8 @@ def find(
     if floor is None:
         if not definition.reads(place.topic.name):
             return None
+        if record is not None and _will_start_after(row, record):
+            return Whereabouts(settled=True, caveats=(groups_pb2.RECORD_CAVEAT_BEFORE_START,))
         # Report an expired record as removed, not as missed: it may have expired before the group existed.
         return _REMOVED if _is_expired(reader, place) else Whereabouts(settled=False)
     flow = flow_keys.flow_key(group, place.topic.id, place.partition)
@@ -149,6 +151,15 @@ def find(
         caveats.append(groups_pb2.RECORD_CAVEAT_AT_MOST_ONCE)
     sought_at = 0 if groups_pb2.RECORD_CAVEAT_MOVED in caveats else flow_row.restart_index
     return found._replace(caveats=tuple(caveats), filter_error=error, sought_at=sought_at)
+
+
+def _will_start_after(row: groups.GroupRow, record: StoredRecord) -> bool:
+    """Tell whether a group that has no position in a record's partition yet is certain to skip the record."""
+    definition, reads_whole_topic = reading_rules(row.definition)
+    # A start at a time proves nothing, because an old event may follow the first one that the group reads.
+    if definition is None or reads_whole_topic or definition.start_us is not None:
+        return False
+    return _is_before_start(definition, stored(row).created_at_us, record)
 
 
 def _is_expired(reader: Reader, place: RecordLocation) -> bool:
