@@ -48,7 +48,7 @@ class LetterAccess:
         await self._policy.catch_up()
         found: set[str] = set()
         if not self._policy.may(whole):
-            found = {group} if group else await _writers(self._store, self._topic)
+            found = {group} if group else await writing_groups(self._store, self._topic)
         on_groups: Action = "view" if action == "consume" else action
         try:
             await self._policy.demand([Need(on_groups, "group", name) for name in sorted(found)] or [whole])
@@ -111,7 +111,7 @@ class LetterAccess:
             return whole  # The record names no origin, so it is an ordinary record of this topic.
 
 
-async def _writers(store: Store, topic: str) -> set[str]:
+async def writing_groups(store: Store, topic: str) -> set[str]:
     """Return the groups whose dead letters go to a topic."""
     with store.read() as reader:
         names = [name for name in groups.list_groups(reader) if not is_hidden(name)]

@@ -176,3 +176,10 @@ async def test_no_traceback_enters_a_log_from_which_older_brokers_cannot_erase_i
     await test.settle()
     assert b"ValueError" in b"".join(entries)
     assert (b"personal" in b"".join(entries)) == (level == 5)
+
+
+async def test_a_published_record_is_discarded_as_a_dead_letter_only_in_a_dead_letter_topic(bus):
+    await define(bus)
+    await bus.publish("dead", b"stray")
+    assert (await bus.discard_dead_letters("t", dry_run=True)).matched == 0
+    assert [(await bus.discard_dead_letters(topic)).discarded for topic in ("t", "dead")] == [0, 1]

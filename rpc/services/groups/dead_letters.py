@@ -13,10 +13,11 @@ from typing import Literal
 from holdfast.cluster.delivery.dead_letters.redrive import Found, settle_step
 from holdfast.cluster.delivery.events import DeadRecord
 from holdfast.cluster.names import check_name
+from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.common.trace_context import sampled_context, trace_id_of
 from holdfast.errors import HoldfastError, OverloadedError, RedriveLoopError
 from holdfast.rpc.access.audit import AuditEvent
-from holdfast.rpc.access.dead_letters import LetterAccess
+from holdfast.rpc.access.dead_letters import LetterAccess, writing_groups
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.events import DeadLettersTaken, TracedLetter
@@ -163,10 +164,15 @@ class DeadLetterService(Service):
                 event,
             )
             progress = groups_pb2.DiscardProgress()
+            # In a dead-letter topic, a record that was published directly counts as waiting, so it needs a
+            # way off the list. In an ordinary topic, "discarded" would suggest that no group gets it.
+            takes_all = await self._is_dead_letter_topic(topic.name)
             left = request.limit or (1 << 64)
             async with aclosing(scan.pages(_DISCARD_STEP, _STEP_BYTES)) as pages:
                 async for page in pages:
-                    chosen = page[:left]
+                    chosen = [each for each in page if takes_all or each.letter.death.group][:left]
+                    if not chosen:
+                        continue
                     progress.matched += len(chosen)
                     if request.dry_run:
                         left -= len(chosen)
@@ -216,6 +222,11 @@ class DeadLetterService(Service):
                 Scan(self._store, self._bridge, reader, topic, wanted, access, reveals=reveals),
                 access,
             )
+
+    async def _is_dead_letter_topic(self, name: str) -> bool:
+        with self._store.read() as reader:
+            is_known = name in dead_letter_topics(reader, ())
+        return is_known or bool(await writing_groups(self._store, name))
 
     async def _check_target(self, request: groups_pb2.RedriveRequest, topic: TopicRow) -> None:
         if not request.to:
