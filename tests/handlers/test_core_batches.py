@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from holdfast.client.handlers.definition.breaker import Breaker
+from holdfast.client.handlers.scheduling import queues
 from holdfast.client.handlers.scheduling.core import CANCEL_GRACE, RunnerCore
-from holdfast.client.handlers.scheduling.job import Call, Cancel, Decision, Leave, Pause, Warn
+from holdfast.client.handlers.scheduling.job import Call, Cancel, Decision, Job, Leave, Pause, Warn
 from holdfast.client.model.handler_errors import PayloadError, RecordTaken, RejectRecord
 from holdfast.client.model.types import Record
 from holdfast.client.model.verdict import Outcome, Verdict
@@ -349,3 +352,38 @@ def test_the_breaker_tries_one_record_when_it_half_opens() -> None:
     assert batches(out) == [[1]], "it does not wait for company"
     assert batches(runner.ended(begun(out)[0], None, 66.0)) == []
     assert runner.batch_due is None
+
+
+def test_a_batch_that_fills_does_not_scan_its_records_at_each_arrival(monkeypatch) -> None:
+    monkeypatch.setattr(queues, "_WAITS_SINCE", looks := Mock(wraps=queues._WAITS_SINCE))
+    runner = core(batch=200, max_wait=5)
+    for each in records(100):
+        runner.deliver([each], 1.0)
+        assert runner.batch_due == 6.0
+    assert looks.call_count <= 100
+
+
+@pytest.mark.parametrize("ordering", ["key", "partition"])
+def test_the_oldest_wait_follows_every_change_of_the_queues(ordering: str) -> None:
+    seed = 1
+    draw, jobs, running = random.Random(seed), queues.JobQueues(ordering), []
+    for each in records(3_000):
+        match draw.randrange(16):
+            case 0 if jobs.ready:
+                running.append(jobs.take())
+            case 1 if batch := jobs.take_batch(3, 0, 1):
+                running.append(batch)
+            case 2 | 3 if running:
+                jobs.free(running.pop())
+            case 4 if running:
+                jobs.put_back(running[-1], running.pop())
+            case 5:
+                jobs.trim(3, 3)
+            case 6:
+                jobs.drop()
+            case 7:
+                jobs.remove(lambda job: job.number % 2 == 0, None)
+            case _:
+                jobs.add(Job(each, ("t", draw.randrange(8)), 3, draw.random(), None, False))
+        if jobs.ready:
+            assert jobs.oldest == min(job.waits_since for job in jobs._ready)

@@ -35,6 +35,8 @@ class JobQueues:
         #: The jobs that are held back until their partition's ``on_assigned`` has finished.
         self._closed: dict[PartitionId, list[Job]] = {}
         self.waiting = self._added = self._hurried = self._turns = 0
+        #: This caches ``oldest`` while jobs are only added, because each arrival asks for it.
+        self._oldest: float | None = None
 
     def queue_id(self, record: Record) -> QueueId:
         """Return the id of a record's queue."""
@@ -70,6 +72,8 @@ class JobQueues:
                 return
         if job.queue_id not in self._busy:
             self._busy[job.queue_id] = None
+            if self._oldest is not None:
+                self._oldest = min(self._oldest, job.waits_since)
             if not self.by_partition:
                 self._ready.append(job)
             elif job.turn:
@@ -105,6 +109,7 @@ class JobQueues:
     def take(self) -> list[Job]:
         """Take the next job as a batch of one; its queue stays busy."""
         self.waiting -= 1
+        self._oldest = None
         return [self._ready.popleft()]
 
     def take_batch(self, size: int, wait: float, now: float) -> list[Job]:
@@ -117,7 +122,7 @@ class JobQueues:
             wait: the seconds that a record may wait for its batch to fill.
             now: monotonic seconds.
         """
-        for job in self._ready if self.by_partition else list(self._ready)[:1]:
+        for job in self._ready if self.by_partition else islice(self._ready, 1):
             queue = self._busy[job.queue_id] or deque[Job]() if self.by_partition else self._ready
             here = len(queue) + 1 if self.by_partition else len(queue)
             full = size if job.handler is None else job.handler.options.batch or 1
@@ -128,6 +133,7 @@ class JobQueues:
         else:
             return []
         self._ready.remove(job)
+        self._oldest = None
         batch = [job]
         passed: list[Job] = []
         while queue and len(batch) < job.most:
@@ -145,7 +151,9 @@ class JobQueues:
     @property
     def oldest(self) -> float:
         """Return since when the oldest ready job has waited; there must be one."""
-        return float(min(map(_WAITS_SINCE, self._ready)))
+        if self._oldest is None:
+            self._oldest = float(min(map(_WAITS_SINCE, self._ready)))
+        return self._oldest
 
     def put_back(self, batch: Sequence[Job], jobs: Sequence[Job]) -> None:
         """Put some jobs of a taken batch back at the front, and free the batch's other queues."""
@@ -162,6 +170,7 @@ class JobQueues:
 
     def free(self, batch: Sequence[Job]) -> None:
         """Free the queues of a batch that is done, which makes the next job of each ready."""
+        self._oldest = None
         for job in batch[:1] if self.by_partition else batch:
             behind = self._busy[job.queue_id]
             if not behind:
@@ -196,6 +205,7 @@ class JobQueues:
         for job in self._ready:
             gone += self._busy.pop(job.queue_id) or ()
         self._ready.clear()
+        self._oldest = None
         for queue_id, behind in self._busy.items():
             gone += behind or ()
             self._busy[queue_id] = None
