@@ -86,7 +86,8 @@ def _of_valid_tokens(tokens: Iterable[TokenInfo], now: datetime) -> list[Expiry]
             f"token of {token.identity}",
             token.expires_at,
             command("auth token create", token.identity),
-            f"Give its programs a new token, and then run `{command('auth token revoke', token.id)}`.",
+            "An administrator must create a new token for its programs, "
+            f"and then run `{command('auth token revoke', token.id)}`.",
         )
         for token in tokens
         if token.expires_at is not None and token.expires_at > now

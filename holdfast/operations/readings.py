@@ -71,7 +71,8 @@ RULES = {
     "token_expired": _Rule(
         lambda _: True,
         "Clients of {subject} are refused because their token has expired",
-        "Give its programs a new token, or stop them. This finding ends five minutes after the last refusal.",
+        "Have an administrator create a new token for its programs, or stop them. "
+        "This finding ends five minutes after the last refusal.",
         "auth token create {}",
     ),
     "backlog_full": _Rule(

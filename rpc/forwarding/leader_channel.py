@@ -139,8 +139,8 @@ def moved(leader: str | None, address: str | None) -> NoLeaderError:
     facts = {} if leader is None else {"leader": leader}
     if address is not None:
         facts["leader_address"] = address
-    where = "" if leader is None else f"; the leader is {leader}"
-    return NoLeaderError(f"this broker does not lead{where}; call it there", metadata=facts)
+    advice = "retry when a leader is elected" if leader is None else f"send the call to the leader, {leader}"
+    return NoLeaderError(f"this broker does not lead; {advice}", metadata=facts)
 
 
 def status_details(error: grpc.aio.AioRpcError) -> bytes | None:

@@ -64,6 +64,7 @@ def test_the_next_expiry_is_the_first_certificate_or_valid_token():
     expiry = findings.next_expiry(activity, tokens, NOW)
     [finding] = findings.of_cluster(HEALTH, activity, expiry, NOW)
     assert finding.title == "The token of ada expires in 3 days"
+    assert finding.advice.startswith("An administrator must create")
 
 
 def test_the_first_expiry_does_not_hide_the_last_token_of_another_identity():

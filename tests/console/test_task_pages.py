@@ -88,10 +88,11 @@ def test_no_list_and_no_question_shows_the_body_of_a_celery_task(shop):
 
 def test_a_queued_job_can_be_cancelled_from_its_page_until_it_is_settled(shop):
     shop.bus.publish(QUEUE, django("Ada"), "id")
-    link = f"/groups/{QUEUE}/stuck/discard?topic={QUEUE}&amp;partition=0&amp;offset=0"
+    link = f"/groups/{QUEUE}/stuck/discard?topic={QUEUE}&amp;partition=0&amp;offset=0&amp;cancel=1"
     assert link in shown_page(shop, f"/topics/{QUEUE}/0/0/trail")
     assert link in shown_page(shop, f"/topics/{QUEUE}/search", key="id")
-    question = shown_page(shop, f"/groups/{QUEUE}/stuck/discard", **FIRST)
+    question = shown_page(shop, f"/groups/{QUEUE}/stuck/discard", cancel=1, **FIRST)
+    assert ("Cancel the record?" in question, "Discard" in question) == (True, False)
     assert ("shop.tasks.greet ['Ada']" in words(question), WARNING in question) == (True, False)
     shop.bus.discard_record(QUEUE, f"{QUEUE}[0]@0")
     assert "Cancel" not in shown_page(shop, f"/topics/{QUEUE}/0/0/trail")

@@ -25,7 +25,7 @@ from holdfast.web.pages.error_patterns import last_error, pattern_of
 from holdfast.web.pages.forms import Fields, Form, invalid
 from holdfast.web.pages.previews import read_previews
 from holdfast.web.pages.rendering import page
-from holdfast.web.pages.rights import may
+from holdfast.web.pages.rights import may, unreadable_letters
 from holdfast.web.pages.searching import progress
 from holdfast.web.pages.topics import PAGE_SIZE
 from holdfast.web.streams import EventStream
@@ -86,7 +86,10 @@ async def dead_letter_topics(request: Request, bus: Bus, form: Form) -> Response
     """List the dead-letter topics, the fullest first."""
     skip = form.whole("skip") or 0
     summary = await bus.summary(failures_only=True, skip=skip, limit=PAGE_SIZE)
-    return page(request, "dead_letter_topics.html", summary=summary, skip=skip, size=PAGE_SIZE)
+    unreadable = await unreadable_letters(bus, (topic.name for topic in summary.topics))
+    return page(
+        request, "dead_letter_topics.html", summary=summary, unreadable=unreadable, skip=skip, size=PAGE_SIZE
+    )
 
 
 @router.get("/{topic}")

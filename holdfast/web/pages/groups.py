@@ -126,7 +126,8 @@ async def settle_parked(bus: Bus, name: str, form: Form) -> Response:
 @router.get("/{name}/stuck/{action}")
 async def confirm_action(request: Request, bus: Bus, name: str, action: Action, form: Form) -> Response:
     """Ask before a stuck record is retried, dead-lettered or discarded."""
-    return await _ask(request, bus, form, "stuck.html", name=name, action=action)
+    wording = "cancel" if action == "discard" and form["cancel"] else action
+    return await _ask(request, bus, form, "stuck.html", name=name, action=action, wording=wording)
 
 
 @router.post("/{name}/stuck/{action}")

@@ -9,6 +9,7 @@ from holdfast.operations.checkup import check_up, explain_waits
 from holdfast.operations.delayed_of_group import retrying_queues
 from holdfast.web.pages.plots import plots_of
 from holdfast.web.pages.rendering import page
+from holdfast.web.pages.rights import unreadable_letters
 from holdfast.web.visitors import Bus
 
 router = APIRouter()
@@ -24,11 +25,14 @@ async def overview(request: Request, bus: Bus) -> Response:
     found = await check_up(bus, limit=_MAX_OF_A_KIND)
     groups = found.behind.groups[:_GROUPS] if isinstance(found.behind, Summary) else ()
     waits = await explain_waits(bus, groups if found.health.leader_id else ())
+    dead_topics = [each.page[1] for each in found.findings if each.kind == "dead_letters"]
+    unreadable = await unreadable_letters(bus, dead_topics if found.health.leader_id else ())
     return page(
         request,
         "overview.html",
         health=found.health,
         findings=found.findings,
+        closed_pages=[("dead-letters", name) for name in unreadable],
         pauses=found.recent_pauses,
         space=found.space,
         expiry=found.expiry,

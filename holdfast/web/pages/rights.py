@@ -9,7 +9,7 @@ from typing import Literal
 from fastapi import Request
 
 from holdfast import Client, FoundRecord
-from holdfast.errors import UnauthenticatedError
+from holdfast.errors import HoldfastError, UnauthenticatedError
 from holdfast.web.visitors import CurrentVisitor
 
 #: A page offers to cancel a record in at most this many groups, because each group costs a call.
@@ -32,6 +32,19 @@ async def may_read_letters(bus: Client, dead_topic: str, origins: Iterable[str])
     """Tell whether the visitor may read a group's dead letters, at least those from one of its topics."""
     topics = [dead_topic, *sorted(set(origins))[:_MAX_ORIGINS]]
     return any(await asyncio.gather(*(may(bus, "consume", f"topic:{topic}") for topic in topics)))
+
+
+async def unreadable_letters(bus: Client, dead_topics: Iterable[str]) -> set[str]:
+    """Return the dead-letter topics whose pages would refuse the visitor."""
+    try:
+        closed = [name for name in dead_topics if not await may(bus, "consume", f"topic:{name}")]
+        origins: dict[str, list[str]] = {name: [] for name in closed}
+        for group in await bus.groups() if closed else ():
+            if (definition := group.definition) and definition.dead_letter in origins:
+                origins[definition.dead_letter] += (*definition.topics, *definition.patterns)
+        return {name for name in closed if not await may_read_letters(bus, name, origins[name])}
+    except HoldfastError:
+        return set()  # In doubt the links stay, and their pages say what is wrong.
 
 
 async def cancellable_groups(bus: Client, found: FoundRecord) -> list[str]:

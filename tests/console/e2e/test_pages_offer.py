@@ -109,6 +109,8 @@ async def test_a_viewer_sees_failures_and_can_change_nothing(tmp_path):
         await bus.publish("orders", "secret-value", key="secret-key")
         async with bus.join("billing", GroupDefinition(topics=["orders"], dead_letter="dead")) as member:
             await (await anext(aiter(member))).park(error="secret-error")
+        async with bus.join("mail", GroupDefinition(topics=["orders"], dead_letter="dead")) as member:
+            await (await anext(aiter(member))).reject(error="secret-error")
         await cluster.allow("ada", "view *")
         address, ca = cluster.broker.address_of(Port.TLS), cluster.folder / "tls" / "ca.crt"
         async with serve(address, tls=True, ca=ca) as http:
@@ -121,7 +123,12 @@ async def test_a_viewer_sees_failures_and_can_change_nothing(tmp_path):
             for link in set(re.findall(r'<a [^>]*href="(/[^"#]*)', page)):
                 assert (await http.get(html.unescape(link))).is_success, link
             assert 'href="/dead-letters/dead' not in page
+            to_letters = 'href="/dead-letters/dead"'
+            for path in ("/", "/dead-letters"):
+                assert to_letters not in (await http.get(path)).text, path
             await cluster.allow("ada", "consume topic:orders")
+            for path in ("/", "/dead-letters"):
+                assert to_letters in (await http.get(path)).text, path
             page = (await http.get("/groups/billing")).text
             assert all(f"secret-{part}" in page for part in ("key", "value", "error"))
             assert 'href="/topics/orders/0/0"' in page

@@ -63,7 +63,7 @@ async def cancel_both(url, failing, queued, folder):
         await shows("record", "not delivered")
         await main.get_by_role("link", name="Cancel").click()
         await shows("cancel-queued", "Celery is not told")
-        await page.get_by_role("button", name="Discard").click()
+        await page.get_by_role("button", name="Cancel the record").click()
         await shows("discarded", "The record was discarded.")
 
 
