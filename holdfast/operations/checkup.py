@@ -22,7 +22,6 @@ from holdfast import (
     Summary,
     TokenInfo,
 )
-from holdfast.client.model.group_diagnosis import BEHIND_SECONDS, keeps_crashing, outage_in_words
 from holdfast.common.feature_levels import ARCHIVE, REPLAYS, VIEW_GRANTS
 from holdfast.common.identities import Action
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
@@ -46,6 +45,7 @@ from holdfast.operations.refused_publishes import of_refused_publishes
 from holdfast.operations.replicas import compare_replicas, of_digests, of_states
 from holdfast.operations.saturation import is_leader_silent, of_saturation
 from holdfast.operations.sites import of_sites
+from holdfast.text.diagnoses import BEHIND_SECONDS, keeps_crashing, outage_in_words
 from holdfast.text.shell import command
 
 _T = TypeVar("_T")

@@ -20,11 +20,11 @@ from holdfast import (
     Summary,
     TokenInfo,
 )
-from holdfast.client.model.group_diagnosis import BEHIND_SECONDS, keeps_crashing
 from holdfast.common import held_marks
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.contexts.target import FileName
+from holdfast.text.diagnoses import BEHIND_SECONDS, keeps_crashing
 from holdfast.text.plain_text import plain, preview, readable
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from holdfast import Activity
-from holdfast.client.model.group_diagnosis import BEHIND_SECONDS
 from holdfast.common.outboxes import FORBIDDEN_TOPICS
 from holdfast.operations.findings import Finding
+from holdfast.text.diagnoses import BEHIND_SECONDS
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted

@@ -8,6 +8,9 @@ from datetime import datetime
 from holdfast.text.sizes import counted
 from holdfast.text.time_text import epoch_us, format_time
 
+#: Without a timeout, a wait for running calls may take this long, which outlasts a silent worker.
+WAIT_SECONDS = 300.0
+
 
 def paused_since(paused_at: datetime) -> str:
     """Return the words "paused since" with a time."""

@@ -8,7 +8,8 @@ import pytest
 
 from holdfast import GroupDefinition
 from holdfast.cli.output.group_diagnosis import as_dict
-from holdfast.client.model.group_diagnosis import GroupDiagnosis, explain, from_diagnosis
+from holdfast.client.model.group_diagnosis import GroupDiagnosis, from_diagnosis
+from holdfast.text.diagnoses import explain
 from holdfast.v1 import groups_pb2
 
 TENANTS = GroupDefinition(topics=["t"], ordering="key", fair_by="customer")

@@ -12,7 +12,7 @@ from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result
 from holdfast.text import shell
-from holdfast.text.pauses import in_flight_in_words, paused_since, silence_in_words
+from holdfast.text.pauses import WAIT_SECONDS, in_flight_in_words, paused_since, silence_in_words
 
 if TYPE_CHECKING:
     from holdfast import Client
@@ -45,7 +45,6 @@ def pause(
     """
     import asyncio
 
-    from holdfast.client.calls.pausing import WAIT_SECONDS
     from holdfast.operations.pauses import pause_warnings
 
     async def work(bus: Client) -> Result:

@@ -12,12 +12,12 @@ from holdfast import GroupDefinition, GroupDiagnosis, GroupInfo, GroupPosition, 
 from holdfast.cli.output import group_diagnosis
 from holdfast.cli.output.printing import Verbatim, attributes, quoting, shown_time
 from holdfast.cli.output.results import Note, Result, Table, Text
-from holdfast.client.model.group_diagnosis import explain
 from holdfast.operations.findings import quotes_of
 from holdfast.operations.records import Labels
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.units import Seconds
 from holdfast.settings.wording import retry_policy_in_words
+from holdfast.text.diagnoses import explain
 from holdfast.text.durations import human_duration
 from holdfast.text.pauses import paused_since
 from holdfast.text.places import format_place
@@ -91,7 +91,7 @@ def _describe(
 ) -> Iterator[Text]:
     yield f"{group.name}: {_summary(group)}"
     if diagnosis is not None:
-        _, facts, advice = explain(diagnosis, group.definition)
+        _, facts, advice = explain(diagnosis, group.definition.fair_by if group.definition else None)
         yield quoting(facts, *quotes_of(diagnosis))
         if advice:
             yield advice

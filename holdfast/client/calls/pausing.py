@@ -11,15 +11,13 @@ from holdfast.client.model.groups import GroupInfo, from_group
 from holdfast.client.model.inputs import to_text
 from holdfast.client.model.times import Duration, to_seconds
 from holdfast.errors import DeadlineExceededError, FailedPreconditionError
-from holdfast.text.pauses import in_flight_in_words, silence_in_words
+from holdfast.text.pauses import WAIT_SECONDS, in_flight_in_words, silence_in_words
 from holdfast.text.shell import command
 from holdfast.v1 import groups_pb2
 from holdfast.v1.methods import Groups
 
 logger = logging.getLogger(__name__)
 
-#: Without a timeout, a wait for running calls may take this long, which outlasts a silent worker.
-WAIT_SECONDS = 300.0
 _POLL_S = 0.1
 #: Each poll gets at least this long, so that a timeout reports the records and not the last poll.
 _LAST_CALL_S = 1.0

@@ -8,13 +8,13 @@ from typing import Any, Literal
 from fastapi import APIRouter, Request, Response
 
 from holdfast import Client
-from holdfast.client.model.group_diagnosis import explain
 from holdfast.errors import AlreadySettledError, FailedPreconditionError, HoldfastError
 from holdfast.operations.checkup import explain_waits
 from holdfast.operations.delayed_of_group import delayed_of_group, retrying_queues
 from holdfast.operations.findings import groups_at_risk
 from holdfast.operations.records import read_one
 from holdfast.settings.wording import options_in_words, retry_policy_in_words
+from holdfast.text.diagnoses import explain
 from holdfast.text.pauses import in_flight_in_words
 from holdfast.text.time_text import epoch_us
 from holdfast.web.pages import values
@@ -75,8 +75,9 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
     )
     tables = tables_of(stuck if isinstance(stuck, list) else [], retries if isinstance(retries, list) else [])
     places = [row.place for table in tables for row in table.rows]
+    fair_by = info.definition.fair_by if info.definition else None
     previews, delayed = await asyncio.gather(
-        read_previews(bus, places, info.definition.fair_by if info.definition else None),
+        read_previews(bus, places, fair_by),
         delayed_of_group(bus, (lag.topic for lag in lags)),
     )
     in_flight = await attempt(bus.records_in_flight(name)) if info.paused_at else None
@@ -91,7 +92,7 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         lags=sorted(lags, key=lambda lag: (-round(lag.seconds), lag.topic, lag.partition)),
         owners={(it.topic, it.partition): names.get(it.owner, it.owner) for it in info.partitions},
         diagnosis=diagnosis,
-        explanation=None if isinstance(diagnosis, HoldfastError) else explain(diagnosis, info.definition),
+        explanation=None if isinstance(diagnosis, HoldfastError) else explain(diagnosis, fair_by),
         in_flight=in_flight_in_words(None if isinstance(in_flight, HoldfastError) else in_flight),
         plots=[] if isinstance(activity, HoldfastError) else group_plots(activity.group_samples),
         stuck=stuck,
