@@ -10,7 +10,6 @@ from pathlib import Path
 
 from scripts.manual.navigation import navigation
 from scripts.manual.pages import ManualError, Pages
-from scripts.manual.search import add_questions
 
 _HERE = Path(__file__).resolve().parent
 _MODULES = _HERE / "node_modules"
@@ -45,7 +44,6 @@ def build(root: Path, folder: Path) -> Path:
     config = folder / "zensical.yml"
     config.write_text(f"{(_HERE / config.name).read_text()}nav: {json.dumps(navigation(pages))}\n")
     _run("Zensical", [sys.executable, "-m", "zensical", "build", "--strict", "-f", config.name], folder)
-    add_questions(pages / "README.md", folder / "site")
     return folder / "site"
 
 

@@ -15,3 +15,8 @@ def test_every_page_is_in_the_index():
     linked |= {f"reference/{page}" for page in subjects}
     pages = {page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")}
     assert pages - linked == NOT_LISTED
+
+
+def test_each_entry_names_one_page_and_asks_nothing():
+    entries = re.findall(r"(?m)^ *\* .*", (DOCS / "README.md").read_text())
+    assert [entry for entry in entries if entry.count("](") != 1 or "?" in entry] == []

@@ -1,6 +1,5 @@
 """The manual builds as a site that needs no network, and shows what a Git host shows."""
 
-import json
 import re
 import shutil
 from collections import Counter
@@ -13,18 +12,17 @@ from markdown_it import MarkdownIt
 from holdfast.chaos.browser import chromium, find_chromium
 from scripts.manual.navigation import navigation
 from scripts.manual.pages import ManualError, Pages
-from scripts.manual.search import add_questions
 from scripts.manual.site import build
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
 
 FIRST_RESULTS = {
-    "add partitions": "build/repartitioning.html",
-    "poison message": "build/retries.html",
+    "add partitions": "questions.html",
+    "poison message": "questions.html",
     "rollback": "operate/upgrading.html",
-    "dead letter queue": "build/retries.html",
-    "disaster recovery": "operate/standby.html",
+    "dead letter queue": "questions.html",
+    "disaster recovery": "questions.html",
 }
 
 needs_npm = pytest.mark.skipif(not shutil.which("npm"), reason="npm is not installed: the site is NOT built")
@@ -59,22 +57,6 @@ def test_the_navigation_has_the_groups_and_lists_of_the_index(tmp_path):
     assert navigation(tmp_path) == [
         {"Home": "README.md"},
         {"Build": [{"A": "a.md"}, {"Read": [{"B": "b.md"}]}]},
-    ]
-
-
-def test_the_search_gets_the_indented_questions_of_the_index(tmp_path):
-    lines = ["* [A](a.md): Why?", "    * Jobs: [When?](a.md#jobs)", "    * Web: How?", "* [B](b.md): Who?"]
-    (tmp_path / "README.md").write_text("\n".join(lines))
-    sections = [{"location": each} for each in ("a.html", "a.html#jobs", "b.html")]
-    for name in ("search.json", "search.js"):
-        (tmp_path / name).write_text(json.dumps({"items": sections}))
-    add_questions(tmp_path / "README.md", tmp_path)
-    added = json.loads((tmp_path / "search.json").read_text())["items"][len(sections) :]
-    assert [(item["title"], item["location"]) for item in added] == [
-        ("Why?", "a.html"),
-        ("When?", "a.html#jobs"),
-        ("How?", "a.html"),
-        ("Who?", "b.html"),
     ]
 
 

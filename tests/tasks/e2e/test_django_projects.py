@@ -22,7 +22,10 @@ PYTEST = (
     *("--disable-plugin-autoload", "-p", "django", "-p", "holdfast.testing.fixtures"),
     *("-p", "no:cacheprovider", "-W", "error"),
 )
-CASES = (*PYTEST, "--ds", "ledger.settings", "ledger/cases.py", "ledger/habit_cases.py")
+CASES = (
+    *(*PYTEST, "--ds", "ledger.settings"),
+    *("ledger/cases.py", "ledger/habit_cases.py", "ledger/question_cases.py"),
+)
 
 
 @pytest.fixture(scope="module")
