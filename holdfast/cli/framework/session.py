@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import holdfast
 from holdfast.cli.framework.options import find_target
-from holdfast.client.transport.names import NameCheck
+from holdfast.common.name_check import NameCheck
 from holdfast.common.tasks import cancel
 from holdfast.contexts.target import CERTIFICATE_PORT, MAX_CONNECTIONS
 from holdfast.errors import ConfigurationError, HoldfastError, TlsError, UnavailableError

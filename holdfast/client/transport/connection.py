@@ -27,7 +27,6 @@ from holdfast.client.transport.failures import is_from_broker, is_timeout, is_un
 from holdfast.client.transport.history import KnownHistory, describe
 from holdfast.client.transport.history_watch import HistoryWatch, Statuses
 from holdfast.client.transport.known_term import KnownTerm
-from holdfast.client.transport.names import NameCheck
 from holdfast.client.transport.near_broker import NearBroker
 from holdfast.client.transport.newer_leader import NewerLeader
 from holdfast.client.transport.retry_budget import RetryBudget
@@ -35,6 +34,7 @@ from holdfast.client.transport.shared_requests import SharedRequests
 from holdfast.client.transport.slow_link import SLOW_SECONDS, RequestLimit, travel_seconds, with_size
 from holdfast.client.transport.throttle import Throttle
 from holdfast.client.transport.wake_check import check_after_sleep
+from holdfast.common.name_check import NameCheck
 from holdfast.common.tasks import cancel, log_crash
 from holdfast.errors import (
     ClosedError,

@@ -8,7 +8,7 @@ import pytest
 import holdfast
 from holdfast.chaos.ports import free_ports
 from holdfast.cli.framework.session import with_client
-from holdfast.client.transport.names import NameCheck
+from holdfast.common.name_check import NameCheck
 from holdfast.errors import UnavailableError
 
 
