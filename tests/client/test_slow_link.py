@@ -7,6 +7,7 @@ import pytest
 
 from holdfast import Appender, GroupDefinition, NewRecord
 from holdfast.client.options import ClientOptions
+from holdfast.client.transport.failures import is_timeout, rpc_failure
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.errors import DeadlineExceededError, OutcomeUnknownError
@@ -169,6 +170,16 @@ def test_no_part_of_a_divided_request_is_sent_after_the_topic_may_have_forgotten
     sizes = scene.watch_requests()
     scene.play(story, 0.1)
     assert [size // 4000 for size in sizes] == [20, 5, 5]
+
+
+def test_the_error_of_a_divided_request_names_the_size_that_is_left(scene):
+    with pytest.raises(DeadlineExceededError, match=r"KiB got no answer.*batch_bytes"):
+        scene.play(lambda bus: keyed(bus, [EVENT] * 20), 0.1, delivery_timeout=9)
+
+
+def test_a_ping_that_times_out_behind_a_message_counts_as_a_timeout():
+    assert is_timeout(rpc_failure("Stream removed (ping timeout)"))
+    assert not is_timeout(rpc_failure("Socket closed"))
 
 
 def test_a_replay_finishes_over_a_slow_link(scene):

@@ -529,9 +529,12 @@ class KeyedProducer:
                 )
             else:
                 outcome = "it may be stored or not" if tries.uncertain else "nothing was stored"
+                # The last request may be small, and late only because of the records before it.
+                cause = with_size(
+                    error.message, queue.size if isinstance(error, DeadlineExceededError) else 0
+                )
                 delivery.late = DeadlineExceededError(
-                    f"topic {queue.topic}: not acknowledged within {last.timeout:g} s; {outcome}: "
-                    f"{error.message}"
+                    f"topic {queue.topic}: not acknowledged within {last.timeout:g} s; {outcome}: {cause}"
                 )
         raise delivery.late
 
