@@ -32,6 +32,11 @@ class LeaderChangeLog:
         self._began = 0.0
         self._lines = LogLimit(1, _SAME_CHANGE_SECONDS)
 
+    @property
+    def is_under_way(self) -> bool:
+        """Tell whether any handler is on its way, and not yet late. Any thread may ask."""
+        return bool(self._away)
+
     def awaits(self, handler: object) -> bool:
         """Tell whether a handler is on its way, and not yet late."""
         return handler in self._away
