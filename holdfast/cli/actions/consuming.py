@@ -13,6 +13,7 @@ import holdfast
 from holdfast import GroupDefinition, GroupInfo, Retry
 from holdfast.cli.actions.reading import printer, say_waiting
 from holdfast.cli.output.printing import note
+from holdfast.common.leader_change import is_leader_change
 from holdfast.errors import FailedPreconditionError, UnknownGroupError
 from holdfast.text.advice import pause_advice
 from holdfast.text.shell import command
@@ -65,8 +66,11 @@ class Outages:
         elif isinstance(event, holdfast.Assigned):
             self._reported_outage = False
         elif isinstance(event, holdfast.Disconnected) and not self._reported_outage:
+            if event.error.metadata.get("cause") == "move":
+                return  # The member has left a follower by itself, and is back in a moment.
             self._reported_outage = True
-            note(f"holdfast: reconnecting after a connection failure: {event.error.message}")
+            how = "to the current leader" if is_leader_change(event.error) else "after a connection failure"
+            note(f"holdfast: reconnecting {how}: {event.error.message}")
 
 
 async def print_group(bus: holdfast.Client, request: ConsumeRequest) -> None:

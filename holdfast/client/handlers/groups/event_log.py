@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from holdfast.client.handlers.groups.leader_change_log import LeaderChangeLog, is_leader_change, logger
+from holdfast.client.handlers.groups.leader_change_log import LeaderChangeLog, logger
 from holdfast.client.model.events import Assigned, Disconnected, Paused, SubscriptionEvent, Welcomed
+from holdfast.common.leader_change import is_leader_change
 from holdfast.common.log_limit import LogLimit
 from holdfast.text.advice import pause_advice
 from holdfast.text.plain_text import plain

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable
 
 from holdfast.common.log_limit import LogLimit
-from holdfast.errors import HoldfastError, NoLeaderError
 from holdfast.text.advice_log import advice_logger
 
 # Users may have configured the logger by this released name.
@@ -16,12 +15,6 @@ logger = advice_logger("holdfast.client.handlers.event_log")
 IN_TIME_SECONDS = 10.0
 #: One handler can be back before the next has noticed the change, so returns within this time share a line.
 _SAME_CHANGE_SECONDS = 1.0
-
-
-def is_leader_change(error: HoldfastError) -> bool:
-    """Tell whether a stream has ended because the brokers have sent its member to another broker."""
-    # Only the words tell a released broker's orderly stop from a broken connection.
-    return isinstance(error, NoLeaderError) or "the broker is stopping" in error.message
 
 
 class LeaderChangeLog:
