@@ -9,8 +9,6 @@ from typing import Any
 
 from holdfast.cli.framework import help_pages
 from holdfast.cli.run import command_tree
-from holdfast.settings.groups import GROUP_SETTINGS
-from holdfast.settings.topics import TOPIC_SETTINGS
 from scripts.reference import markdown
 
 _INTRODUCTION = "# Commands\n\n`holdfast COMMAND --help` shows the same texts.\n\n{}\n\n"
@@ -18,8 +16,6 @@ _INTRODUCTION = "# Commands\n\n`holdfast COMMAND --help` shows the same texts.\n
 _SHARED_BY = 20
 #: A command that repeats more options of an earlier command than this refers to that command.
 _REPEATED = 2
-#: The page of settings describes these options of the commands ``create`` and ``update``.
-_SETTINGS = {"topic": TOPIC_SETTINGS, "group": GROUP_SETTINGS}
 
 _Row = tuple[str, str]
 
@@ -35,7 +31,7 @@ def page() -> str:
     described: dict[str, list[_Row]] = {}
     for name, command in commands.items():
         rows = _parameters(command)
-        references = _settings(name, rows) | _references(rows, shared, described)
+        references = _references(rows, shared, described)
         described[name] = [row for row in rows if not any(row in each for each in references.values())]
         parts.append(_section(name, command, described[name], references))
     return "\n".join(parts)
@@ -69,16 +65,6 @@ def _leaves(name: str, command: Any) -> Iterator[tuple[str, Any]]:
             yield from _leaves(f"{name} {word}", below)
 
 
-def _settings(name: str, rows: list[_Row]) -> dict[str, list[_Row]]:
-    """Return the options that set a topic's or a group's settings, under a link to their table."""
-    match = re.fullmatch(r"holdfast (topic|group) (create|update)", name)
-    if not match:
-        return {}
-    options = {setting.option for setting in _SETTINGS[match[1]].values()}
-    link = f"[Settings of a {match[1]}](settings.md#{match[1]}s)"
-    return {link: [row for row in rows if _names(row)[0] in options]}
-
-
 def _references(
     rows: list[_Row], shared: list[_Row], described: dict[str, list[_Row]]
 ) -> dict[str, list[_Row]]:
@@ -101,15 +87,9 @@ def _section(name: str, command: Any, own: list[_Row], references: dict[str, lis
     if own:
         parts.append("\n".join(f"* {spelling}: {meaning}" for spelling, meaning in own))
     for where, rows in references.items():
-        # No other place on this page has the further spellings of a setting's option.
-        names = [_names(row) if "settings.md" in where else _names(row)[:1] for row in rows]
-        parts.append(f"{where}: {', '.join(' or '.join(f'`{it}`' for it in each) for each in names)}.")
+        names = [re.split("[ ,]", spelling.strip("`"))[0] for spelling, _ in rows]
+        parts.append(f"{where}: {', '.join(f'`{each}`' for each in names)}.")
     return "\n\n".join(parts) + "\n"
-
-
-def _names(row: _Row) -> list[str]:
-    """Return the spellings of a parameter, without the placeholder of its value."""
-    return [each.split()[0] for each in row[0].strip("`").split(", ")]
 
 
 def _is_option(row: _Row) -> bool:

@@ -68,11 +68,8 @@ def test_a_repeated_method_links_to_its_description():
 def test_a_repeated_option_refers_to_the_command_that_describes_it():
     sections = (reference.FOLDER / "commands.md").read_text(encoding="utf-8").split("\n## holdfast ")
     by_name = dict(section.split("\n", 1) for section in sections)
-    assert "* `--origin TOPIC`: " in by_name["dead-letter discard"]
-    assert re.search(r"\(#holdfast-dead-letter-discard\): .*`--origin`", by_name["dead-letter list"])
-    assert re.search(
-        r"\(settings.md#topics\): `--partitions` or `-p`, .*`--retention`", by_name["topic create"]
-    )
+    assert "* `--retention DURATION`: " in by_name["topic create"]
+    assert re.search(r"\(#holdfast-topic-create\): .*`--retention`", by_name["topic update"])
 
 
 def test_a_section_names_every_option_of_its_command():
