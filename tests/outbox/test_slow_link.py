@@ -4,9 +4,8 @@ import asyncio
 import sqlite3
 from unittest.mock import Mock
 
-from tests.client.test_slow_link import scene  # noqa: F401  (a fixture)
-
 from holdfast.outbox import Relay, SqliteOutbox
+from tests.client.test_slow_link import scene  # noqa: F401  (a fixture)
 
 
 async def at_once(_executor, function, *arguments):
