@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from holdfast import GroupDefinition, Record
+from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import UnavailableError
@@ -86,17 +87,9 @@ def test_a_busy_handler_moves_to_the_leader_and_repeats_no_call(scene, ordering,
 
 
 def test_a_job_keeps_its_lease_if_the_move_takes_longer_than_a_member_may_be_away(scene, monkeypatch):
-    async def story(bus):
-        search = bus._connected.leader_to_subscribe
-
-        async def slow_search(timeout):
-            await asyncio.sleep(4 if scene.streams else 0)
-            return await search(timeout)
-
-        monkeypatch.setattr(bus._connected, "leader_to_subscribe", slow_search)
-        await scene.handler(60, ordering="none")(bus)
-
-    scene.work_through_a_follower(story)
+    scene.work_through_a_follower(scene.handler(60, ordering="none"))
+    # Each attempt to connect begins with this check.
+    monkeypatch.setattr(GroupStream, "_check_cluster", lambda it, _: asyncio.sleep(4 if it._server else 0))
     scene.publish(1, gap=0.1)
     beside = scene.publisher.loop.create_task(scene.handler(ordering="none")(scene.bus))
     scene.sim.run_for(9)
@@ -134,6 +127,33 @@ def test_a_member_that_cannot_reach_the_leader_keeps_its_stream(scene, obstacle)
         scene.work(scene.handler(), endpoints=[scene.follower])
     scene.publish(3, gap=5)
     assert (len(scene.streams), scene.calls) == (1, [0, 1, 2])
+
+
+def test_a_member_keeps_its_stream_while_a_search_would_find_a_follower_again(scene, monkeypatch):
+    # Behind forwarded ports, a search takes the first broker that answers.
+    servers, unary, slow = scene.front.clients._servers, Endpoint.unary, ["leader:1"]
+    servers |= {"leader:1": servers[scene.leader], "follower:1": servers[scene.follower]}
+
+    async def delayed(endpoint, *given):
+        await asyncio.sleep(0.05 if endpoint.address == slow[-1] else 0)
+        return await unary(endpoint, *given)
+
+    async def story(bus):
+        slow.append("follower:1")
+        assert (await bus._connected.leader(1)).leads
+        slow.pop()
+        await scene.handler()(bus)
+
+    monkeypatch.setattr(Endpoint, "unary", delayed)
+    scene.work(story, replace(OPTIONS, discover=False), ["leader:1", "follower:1"])
+    scene.sim.run_for(10)
+    assert scene.streams == ["follower:1"]
+
+    # The leader wins one search, and would lose a second one after the stream has ended.
+    slow.append("follower:1")
+    monkeypatch.setattr(GroupStream, "_check_cluster", lambda *_: slow.pop() and asyncio.sleep(0))
+    scene.sim.run_for(5)
+    assert scene.streams == ["follower:1", "leader:1"]
 
 
 def test_an_old_failure_of_the_leader_sends_no_member_to_a_follower(scene):

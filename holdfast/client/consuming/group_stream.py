@@ -85,6 +85,8 @@ class GroupStream(Link):
         self._received_at = self._sent_at = self._turned = 0.0
         #: The address and the term of the stream's leader.
         self._server, self._term = "", 0
+        #: The member has left a follower for this leader, and has not tried to connect to it yet.
+        self._destination: Endpoint | None = None
         self._flush = asyncio.Event()
         self._flush_alarm = Alarm(self._flush.set)
 
@@ -234,7 +236,7 @@ class GroupStream(Link):
             began = self.loop.time()
             try:
                 await self._check_cluster(patience)
-                endpoint = await self.connection.leader_to_subscribe(patience)
+                endpoint = self._take_destination() or await self.connection.leader_to_subscribe(patience)
                 await self._serve(endpoint, backoff)
                 return  # The member has left its group.
             except HoldfastError as failed:
@@ -349,23 +351,36 @@ class GroupStream(Link):
         Raises:
             UnavailableError: the member must connect again.
         """
-        connection, core = self.connection, self.core
+        core = self.core
         while True:
             await asyncio.sleep(_PIPED_SECONDS)
-            if endpoint.leads or not (
-                core.may_move and await connection.newer.leader_answers(connection.term)
-            ):
+            if endpoint.leads or not core.may_move or (leader := await self._find_destination()) is None:
                 continue
             if core.may_move and core.claims_work:
                 core.pause_connection()
                 # Without an answer the follower has stalled already, so the member moves all the same.
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(self._announce_reconnection(), _PREPARE_SECONDS)
+                    async with asyncio.timeout(_PREPARE_SECONDS):
+                        await self._announce_reconnection()
             if core.may_move:
+                self._destination = leader
                 reading.cancel()  # No further record may begin after this check.
                 text = f"the member moves from the follower {endpoint.address} to the leader"
                 logger.info("group %s: %s", core.hello.group, text)
                 raise UnavailableError(text, metadata={"cause": "move"})
+
+    async def _find_destination(self) -> Endpoint | None:
+        """Find the leader while the old stream still runs, because a search may end at a follower again."""
+        connection = self.connection
+        if await connection.newer.leader_answers(connection.term):
+            with suppress(HoldfastError):  # The member keeps its stream, and looks again later.
+                found = await connection.leader_to_subscribe(_PREPARE_SECONDS)
+                return found if found.leads else None
+        return None
+
+    def _take_destination(self) -> Endpoint | None:
+        leader, self._destination = self._destination, None
+        return leader if leader is not None and leader.leads and not leader.closed else None
 
     async def _watch(self) -> None:
         unchecked = 0
