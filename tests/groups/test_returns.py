@@ -12,6 +12,7 @@ from holdfast.cluster.delivery.group.live_groups import LiveGroups
 from holdfast.cluster.delivery.log import waiting_work
 from holdfast.cluster.delivery.membership.return_line import ReturnLine
 from holdfast.cluster.levels import LATEST
+from holdfast.v1 import bus_pb2
 from tests.support.sim_stage import OPTIONS, Stage
 
 GROUPS = [f"g{number}" for number in range(8)]
@@ -57,8 +58,12 @@ class Scene(Stage):
             raise RetryLater(float(record.value))
 
     @property
+    def leader(self):
+        return self.front.processes[self.sim.leader().node_id]
+
+    @property
     def returns(self):
-        return self.front.processes[self.sim.leader().node_id].services.node.groups.current.returns
+        return self.leader.services.node.groups.current.returns
 
     def do(self, call):
         return self.run(call, self.process)
@@ -135,6 +140,35 @@ def test_the_line_ends_with_its_term(scene):
     scene.admit()
 
 
+def test_a_backlog_drains_while_members_keep_reconnecting(scene):
+    async def fill():
+        await asyncio.gather(*(scene.bus.publish("g0", b"", key=str(key)) for key in range(20)))
+
+    async def keep_reconnecting(number):
+        start = bus_pb2.SubscribeStart(
+            group=f"restless{number % 8}", topics=["g0"], member_id=f"m{number}", protocol=2, welcomed=True
+        )
+        while True:
+            call = channel.stream_stream("/holdfast.v1.EventBus/Subscribe")()
+            await call.write(bus_pb2.SubscribeRequest(start=start).SerializeToString())
+            await call.read()
+            call.cancel()
+
+    scene.do(scene.bus.pause_group("g0"))
+    scene.do(fill())
+    crowd = scene.program("crowd")
+    channel = crowd.channel(scene.leader.address)
+    members = [crowd.loop.create_task(keep_reconnecting(number)) for number in range(40)]
+    scene.sim.run_for(1)
+    scene.do(scene.bus.resume_group("g0"))
+    lengths = set()
+    assert scene.sim.run_until(lambda: lengths.add(len(scene.line)) or len(scene.calls) == 20, 30)
+    assert min(lengths) > 0, "the line has run empty, so the backlog had no rival"
+    assert not any(each.done() for each in members)
+    crowd.kill()
+    scene.sim.run_for(2)
+
+
 def logged(caplog):
     return [(each.levelname, each.message) for each in caplog.records if "holdfast.client" in each.name]
 
@@ -147,6 +181,16 @@ def test_a_worker_logs_one_plain_line_for_a_planned_change(scene, caplog):
     ((level, text),) = logged(caplog)
     assert level == "INFO"
     assert text.startswith("the worker has moved to the current leader in 0.")
+
+
+def test_a_worker_logs_one_plain_line_when_its_leader_stops(scene, caplog):
+    caplog.set_level(logging.INFO)
+    old = scene.leader
+    scene.until(old.loop.create_task(old.services.close(1.0)))
+    scene.sim.run_for(0.2)
+    scene.sim.crash(old.node.node_id)
+    scene.sim.run_for(IN_TIME_SECONDS)
+    assert [level for level, _ in logged(caplog)] == ["INFO"]
 
 
 @pytest.mark.parametrize(("away", "warnings"), [(4, 0), (4 + IN_TIME_SECONDS, 1)])

@@ -232,6 +232,21 @@ def test_process_says_when_it_is_ready_and_stops_on_a_signal(signum: int, tmp_pa
         assert process.wait(20) == 0, rest
 
 
+def test_a_broker_warns_and_works_without_the_private_method_of_grpcio(tmp_path: Path) -> None:
+    program = f"from holdfast.rpc.process import call_intake\ncall_intake.SUPPORTED = False{SERVE}"
+    command = [sys.executable, "-c", program, "listen=127.0.0.1:0", f"data_dir={tmp_path}", "log.format=json"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert "use grpcio 1.85 or later" in process.stderr.readline()
+            with holdfast.connect_sync(json.loads(process.stderr.readline())["client_address"]) as bus:
+                bus.create_topic("t")
+                bus.publish("t", b"served")
+                with bus.subscribe("t", group="g") as records:
+                    assert next(iter(records)).value == b"served"
+        finally:
+            process.kill()
+
+
 async def test_telemetry_shows_publishes_and_state(tmp_path: Path) -> None:
     pytest.importorskip("opentelemetry")
     (port,) = free_ports(1)

@@ -102,11 +102,13 @@ async def test_many_calls_start_in_one_round_only_with_the_private_method(is_sup
     # A blocking client fills gRPC's queue while the event loop stands still.
     with grpc.insecure_channel(address) as channel:
         grpc.channel_ready_future(channel).result(30)
-        calls = [channel.unary_stream("/test.Broker/Join")(b"") for _ in range(3 * _AT_ONCE)]
-        while started.total() < len(calls):
-            rounds += 1
-            await asyncio.sleep(0)
-        assert await asyncio.to_thread(lambda: [list(call) for call in calls]) == [[b"welcome"]] * len(calls)
+        # On a busy machine, gRPC's threads can spread one crowd over many rounds.
+        for crowds in (1, 2, 3):
+            calls = [channel.unary_stream("/test.Broker/Join")(b"") for _ in range(3 * _AT_ONCE)]
+            while started.total() < crowds * len(calls):
+                rounds += 1
+                await asyncio.sleep(0)
+            assert await asyncio.to_thread(list, map(list, calls)) == [[b"welcome"]] * len(calls)
     await server.stop(None)
     assert max(started.values()) in (range(_AT_ONCE // 4, _AT_ONCE + 1) if is_supported else [1])
 
