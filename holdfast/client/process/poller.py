@@ -137,9 +137,14 @@ def warn_if_ordinary() -> None:
 
 
 def _is_worth_logging(record: logging.LogRecord) -> bool:
-    """Drop the error that one loop logs when it gets the end of a cancelled call of another, closed loop."""
-    is_late = record.exc_info and str(record.exc_info[1]) == "Event loop is closed"
-    return not (is_late and "PollerCompletionQueue._handle_events" in str(record.msg))
+    """Drop the harmless errors that grpcio raises when several event loops share its poller.
+
+    One loop can get the end of a cancelled call of another, closed loop. An old grpcio, such as 1.71, also
+    raises if another loop has read the wake-up first. That other loop then handles the event.
+    """
+    error = record.exc_info[1] if record.exc_info else None
+    is_harmless = isinstance(error, BlockingIOError) or str(error) == "Event loop is closed"
+    return not (is_harmless and "PollerCompletionQueue._handle_events" in str(record.msg))
 
 
 _STARTED_EARLIER = is_ordinary()
