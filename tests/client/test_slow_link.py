@@ -1,7 +1,9 @@
 """Large messages cross a slow link, and a client still leaves a frozen broker soon."""
 
 import asyncio
+import sqlite3
 from contextlib import nullcontext, suppress
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +13,7 @@ from holdfast.client.transport.failures import is_timeout, rpc_failure
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.errors import DeadlineExceededError, OutcomeUnknownError
+from holdfast.outbox import Relay, SqliteOutbox
 from tests.support.sim_stage import Stage
 
 MBIT = 125_000
@@ -237,3 +240,28 @@ def test_a_small_call_leaves_each_of_two_silent_brokers_after_four_seconds(scene
         return scene.now - began
 
     assert 8 < scene.play(story) < 8.5
+
+
+async def at_once(_executor, function, *arguments):
+    return function(*arguments)
+
+
+def test_an_outboxs_requests_of_one_key_shrink_on_a_slow_link_and_grow_on_a_fast_one(scene):
+    values, sizes = [b"%4000d" % number for number in range(400)], scene.watch_requests()
+    outbox, database = SqliteOutbox(), sqlite3.connect(":memory:")
+    outbox.create(database)
+    outbox.put_many(database, "t", values, ["k"] * len(values))
+
+    async def story(bus):
+        asyncio.get_running_loop().run_in_executor = at_once
+        relay = Relay(bus, outbox, lambda: database, poll=0.5, strict_order=True)
+        async with relay._running(Mock()):
+            for count in (30, len(values)):
+                while relay.published < count:
+                    await asyncio.sleep(1)
+                scene.set_link(1000)
+        return [record.value async for record in bus.replay("t")]
+
+    assert scene.play(story, mbit=0.1) == values
+    assert min(sizes) < 33_000
+    assert max(sizes[-3:]) > 400_000

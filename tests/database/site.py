@@ -1,5 +1,7 @@
 """Runs the same plain code in a handler with either kind of session."""
 
+import asyncio
+
 import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
@@ -7,6 +9,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 import holdfast
 from holdfast.integrations.sqlalchemy import Database
 from holdfast.testing import TestBus
+from tests.support.waiting import eventually
 
 
 class Base(DeclarativeBase):
@@ -81,3 +84,14 @@ class Site:
 
     def marks(self):
         return self.rows("SELECT consumer FROM holdfast_inbox WHERE part >= 0")
+
+
+async def relayed(site):
+    with site.plain.begin() as connection:
+        site.database.put(connection, "out", b"a")
+    await eventually(lambda: not site.rows("SELECT id FROM holdfast_outbox"))
+
+
+async def prune(site):
+    once = site.database._once("g", ["in"])
+    await (once.prune({("in", 0): 5}) if once.is_async else asyncio.to_thread(once.prune, {("in", 0): 5}))

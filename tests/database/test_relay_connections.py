@@ -12,11 +12,12 @@ from psycopg_pool import ConnectionPool
 from holdfast.integrations.sqlalchemy.engines import connector
 from holdfast.outbox import PostgresOutbox, Relay, SqlAlchemyOutbox, SqliteOutbox
 from holdfast.outbox.link import Connector
-from tests.database.test_silent_failover import in_task_and_thread, prune, relayed
+from tests.database.site import prune, relayed
 from tests.support.publishers import Accepting
 from tests.support.waiting import eventually
 
 with_psycopg = pytest.mark.parametrize("driver", ["psycopg"])
+in_task_and_thread = pytest.mark.parametrize("driver", ["psycopg_async", "psycopg"])
 LOCK_HOLDERS = "FROM pg_locks WHERE locktype = 'advisory'"
 
 

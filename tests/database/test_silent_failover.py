@@ -21,7 +21,7 @@ from holdfast.integrations.sqlalchemy import relaying
 from holdfast.integrations.sqlalchemy.engines import off_loop
 from holdfast.outbox import DatabaseError, PostgresOutbox, Relay, SqlAlchemyOutbox
 from tests.database.conftest import POSTGRES_DRIVERS
-from tests.database.site import Site
+from tests.database.site import Site, prune, relayed
 from tests.support.database_proxy import SHORT_LIMITS, DatabaseProxy
 from tests.support.publishers import Accepting
 from tests.support.waiting import eventually
@@ -72,12 +72,6 @@ def serving(site):
     return site.database._serving(Accepting(), [], relays=True, stop=Mock())
 
 
-async def relayed(site):
-    with site.plain.begin() as connection:
-        site.database.put(connection, "out", b"a")
-    await eventually(lambda: not site.rows("SELECT id FROM holdfast_outbox"))
-
-
 @on_postgres
 async def test_a_workers_relay_resumes(site, proxy):
     async with serving(site):
@@ -125,11 +119,6 @@ async def test_a_plain_relay_passes_the_dead_connections_of_a_pool(site, proxy, 
         await relayed(site)
         proxy.close()  # The hanging attempts end, and return their places in the pool.
     await eventually(lambda: site.engine.pool.checkedout() == 0)
-
-
-async def prune(site):
-    once = site.database._once("g", ["in"])
-    await (once.prune({("in", 0): 5}) if once.is_async else asyncio.to_thread(once.prune, {("in", 0): 5}))
 
 
 @on_postgres

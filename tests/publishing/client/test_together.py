@@ -6,7 +6,7 @@ import pytest
 
 from holdfast.client.publishing.batcher import MAX_RECORD_BYTES
 from holdfast.errors import DeadlineExceededError, InvalidArgumentError, OverloadedError, RecordTooLargeError
-from tests.publishing.client.test_keyed_load import Rig
+from tests.publishing.client.keyed_rig import Rig
 from tests.support.clocks import in_virtual_time
 
 
