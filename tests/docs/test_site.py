@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
 
 FIRST_RESULTS = {
-    "add partitions": "questions.html",
+    "add partitions": "build/repartitioning.html",
     "poison message": "questions.html",
     "rollback": "operate/upgrading.html",
     "dead letter queue": "questions.html",
