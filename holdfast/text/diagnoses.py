@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal, NamedTuple, Protocol
 
@@ -20,35 +19,59 @@ _RECENT_CRASH_SECONDS = 360
 _NO_MORE_WORKERS = "more workers would not help"
 
 
-@dataclass(frozen=True, init=False)  # This makes the attributes read-only, so that a frozen class fits.
-class Diagnosis(Protocol):
+class _Diagnosis(Protocol):
     """Names the attributes of ``GroupDiagnosis``, which this layer may not import."""
 
-    group: str
-    bottleneck: str
-    lag: int
-    waiting: int
-    members: int
-    handlers: int
-    busy: int
-    records_per_second: float | None
-    seconds_per_record: float | None
-    name: bytes | None
-    held_up: int
-    place: tuple[str, int, int] | None
-    failing_share: float
-    error: str
-    paused_members: int
-    open_breakers: int
-    suspects: int
-    stuck: int
-    overdue_seconds: float | None
-    status: str | None
-    paused_at: datetime | None
-    stalled_members: tuple[str, ...]
-    holding_members: tuple[str, ...]
-    postponed_share: float
-    seconds_since_crash: float | None
+    @property
+    def group(self) -> str: ...
+    @property
+    def bottleneck(self) -> str: ...
+    @property
+    def lag(self) -> int: ...
+    @property
+    def waiting(self) -> int: ...
+    @property
+    def members(self) -> int: ...
+    @property
+    def handlers(self) -> int: ...
+    @property
+    def busy(self) -> int: ...
+    @property
+    def records_per_second(self) -> float | None: ...
+    @property
+    def seconds_per_record(self) -> float | None: ...
+    @property
+    def name(self) -> bytes | None: ...
+    @property
+    def held_up(self) -> int: ...
+    @property
+    def place(self) -> tuple[str, int, int] | None: ...
+    @property
+    def failing_share(self) -> float: ...
+    @property
+    def error(self) -> str: ...
+    @property
+    def paused_members(self) -> int: ...
+    @property
+    def open_breakers(self) -> int: ...
+    @property
+    def suspects(self) -> int: ...
+    @property
+    def stuck(self) -> int: ...
+    @property
+    def overdue_seconds(self) -> float | None: ...
+    @property
+    def status(self) -> str | None: ...
+    @property
+    def paused_at(self) -> datetime | None: ...
+    @property
+    def stalled_members(self) -> tuple[str, ...]: ...
+    @property
+    def holding_members(self) -> tuple[str, ...]: ...
+    @property
+    def postponed_share(self) -> float: ...
+    @property
+    def seconds_since_crash(self) -> float | None: ...
 
 
 class Explanation(NamedTuple):
@@ -65,7 +88,7 @@ class Explanation(NamedTuple):
     advice: str = ""
 
 
-def explain(found: Diagnosis, fair_by: str | None = None) -> Explanation:
+def explain(found: _Diagnosis, fair_by: str | None = None) -> Explanation:
     """Explain the most urgent thing that a diagnosis shows. ``fair_by`` tells tenants from keys."""
     if found.paused_at is not None:
         held = f"records are in flight at {_workers(found.holding_members)}" if found.holding_members else ""
@@ -94,30 +117,30 @@ def explain(found: Diagnosis, fair_by: str | None = None) -> Explanation:
     )
 
 
-def keeps_crashing(found: Diagnosis) -> bool:
+def keeps_crashing(found: _Diagnosis) -> bool:
     """Tell whether several workers have died with the same records, and the last one did so recently."""
     return bool(found.suspects and _recent_crash(found)) and found.paused_at is None
 
 
-def outage_in_words(found: Diagnosis) -> str:
+def outage_in_words(found: _Diagnosis) -> str:
     """Say in one sentence how the calls fail, which workers have stopped, and what waits."""
     causes = ", ".join(filter(None, (_failures(found), _pauses(found), _suspects(found))))
     return f"{causes}, and {_wait(found.lag)}"
 
 
-def stall_in_words(found: Diagnosis) -> str:
+def stall_in_words(found: _Diagnosis) -> str:
     """Name the workers whose calls may hang."""
     verb = "has" if len(found.stalled_members) == 1 else "have"
     return f"{_workers(found.stalled_members)} {verb} exceeded max_lease, and finished no call since"
 
 
-def suspects_in_words(found: Diagnosis) -> str:
+def suspects_in_words(found: _Diagnosis) -> str:
     """Say how many records are being checked after crashes."""
     verb = "is" if found.suspects == 1 else "are"
     return f"{counted(found.suspects, 'record')} {verb} being checked after crashes of workers"
 
 
-def _of_crashes(found: Diagnosis) -> Explanation | None:
+def _of_crashes(found: _Diagnosis) -> Explanation | None:
     if not keeps_crashing(found):
         return None
     facts = _sentences(
@@ -131,7 +154,7 @@ def _of_crashes(found: Diagnosis) -> Explanation | None:
     return Explanation("bad", facts, f"{advice} To see the suspected records, run {_retries(found)}.")
 
 
-def _of_failures(found: Diagnosis) -> Explanation | None:
+def _of_failures(found: _Diagnosis) -> Explanation | None:
     if _failures(found):
         facts = _sentences(_failures(found), _pauses(found), _wait(found.lag), _suspects(found))
         advice = f"Check the handler and the services it calls. To see the errors, run {_retries(found)}."
@@ -143,7 +166,7 @@ def _of_failures(found: Diagnosis) -> Explanation | None:
     return None
 
 
-def _of_absence(found: Diagnosis) -> Explanation | None:
+def _of_absence(found: _Diagnosis) -> Explanation | None:
     if found.bottleneck != "no members":
         return None
     cause, advice = f"{_wait(found.waiting)}, and the group has no members", "Start a worker."
@@ -155,7 +178,7 @@ def _of_absence(found: Diagnosis) -> Explanation | None:
     return Explanation("bad", _sentences(cause, crash, _suspects(found)), advice)
 
 
-def _of_stuck(found: Diagnosis) -> Explanation:
+def _of_stuck(found: _Diagnosis) -> Explanation:
     place = format_place(*found.place) if found.place else ""
     advice = "To see the error, or the worker whose call hangs, run `holdfast doctor`."
     if found.bottleneck != "none":
@@ -173,7 +196,7 @@ def _of_stuck(found: Diagnosis) -> Explanation:
     )
 
 
-def _postponing(found: Diagnosis) -> tuple[str, str]:
+def _postponing(found: _Diagnosis) -> tuple[str, str]:
     calls = "every call" if found.postponed_share == 1 else f"{found.postponed_share:.0%} of the calls"
     return (
         f"{_wait(found.waiting)}, because the handlers postpone their records in {calls}",
@@ -181,7 +204,7 @@ def _postponing(found: Diagnosis) -> tuple[str, str]:
     )
 
 
-def _cause(found: Diagnosis, fair_by: str | None) -> tuple[str, str]:
+def _cause(found: _Diagnosis, fair_by: str | None) -> tuple[str, str]:
     """Return what the records wait for, and the remedy."""
     wait, name = _wait(found.waiting), _name(found, fair_by)
     topic, partition, offset = found.place or ("", 0, 0)
@@ -243,15 +266,15 @@ def _wait(records: int) -> str:
     return f"{counted(records, 'record')} {'waits' if records == 1 else 'wait'}"
 
 
-def _stuck(found: Diagnosis) -> str:
+def _stuck(found: _Diagnosis) -> str:
     return f"{counted(found.stuck, 'record')} {'is' if found.stuck == 1 else 'are'} stuck"
 
 
-def _suspects(found: Diagnosis) -> str:
+def _suspects(found: _Diagnosis) -> str:
     return suspects_in_words(found) if found.suspects else ""
 
 
-def _retries(found: Diagnosis) -> str:
+def _retries(found: _Diagnosis) -> str:
     return f"`{command('group retries', found.group)}`"
 
 
@@ -259,14 +282,14 @@ def _workers(names: tuple[str, ...]) -> str:
     return ("worker " if len(names) == 1 else "workers ") + ", ".join(readable(it.encode()) for it in names)
 
 
-def _recent_crash(found: Diagnosis) -> str:
+def _recent_crash(found: _Diagnosis) -> str:
     seconds = found.seconds_since_crash
     if seconds is None or seconds > _RECENT_CRASH_SECONDS:
         return ""
     return f"a worker died {duration(max(1, seconds))} ago"
 
 
-def _failures(found: Diagnosis) -> str:
+def _failures(found: _Diagnosis) -> str:
     error = f" with {readable(found.error.encode())}" if found.error else ""
     if share := found.failing_share:
         return ("every call fails" if share == 1 else f"{share:.0%} of the calls fail") + error
@@ -276,13 +299,13 @@ def _failures(found: Diagnosis) -> str:
     return f"calls have failed{error}" if has_failed or found.bottleneck == "failing" else ""
 
 
-def _pauses(found: Diagnosis) -> str:
+def _pauses(found: _Diagnosis) -> str:
     reason = "an open breaker" if found.open_breakers else "a pause (or a breaker before release 0.6)"
     stopped = found.open_breakers or found.paused_members
     return f"{reason} stops {stopped} of {counted(found.members, 'worker')}" if stopped else ""
 
 
-def _name(found: Diagnosis, fair_by: str | None) -> str:
+def _name(found: _Diagnosis, fair_by: str | None) -> str:
     is_key = found.bottleneck == "key" or not fair_by or fair_by == "key"
     if found.name:
         return f"{'key' if is_key else 'tenant'} {readable(found.name)}"
@@ -291,7 +314,7 @@ def _name(found: Diagnosis, fair_by: str | None) -> str:
     return f"the unnamed tenant (no header {fair_by})"
 
 
-def _pace(found: Diagnosis) -> tuple[str, ...]:
+def _pace(found: _Diagnosis) -> tuple[str, ...]:
     rate, each = found.records_per_second, found.seconds_per_record
     if not rate:
         return ()
