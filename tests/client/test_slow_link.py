@@ -148,6 +148,17 @@ def test_requests_shrink_after_a_timeout_and_grow_again(scene, write):
     assert max(sizes) > 60_000
 
 
+@pytest.mark.parametrize("size", [16_350, 20_000, 50_000])
+def test_requests_grow_again_from_a_single_record(scene, size):
+    async def story(bus):
+        bus._connected.request_limit.timed_out(len(LARGE))
+        await keyed(bus, [bytes(size)] * 15)
+
+    sizes = scene.watch_requests()
+    scene.play(story)
+    assert [each // size for each in sizes] == [1, 2, 4, 8]
+
+
 @pytest.mark.parametrize("is_whole", [False, True])
 def test_a_keyed_request_is_divided_after_a_timeout_unless_it_must_stay_whole(scene, is_whole):
     values = [b"%4000d" % n for n in range(20)]

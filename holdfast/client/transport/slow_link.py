@@ -16,6 +16,9 @@ _SMALL_BYTES = 32 << 10
 _UNSEEN_BYTES = 1 << 20
 #: No request is built larger than this, so a higher limit would change nothing.
 _FULL_BYTES = 4 << 20
+#: A record counts for a little more in a queue than on the wire. Without this margin, twice a request of one
+#: 20 KB record would have no room for a second record, and requests would never grow again.
+_MARGIN_BYTES = 1 << 10
 #: A request that takes this long, whether it succeeds or not, may have been held up by the link.
 SLOW_SECONDS = 1.5
 
@@ -58,5 +61,5 @@ class RequestLimit:
 
     def answered(self, size: int, seconds: float) -> None:
         """Note how long the answer to a request took."""
-        if seconds < SLOW_SECONDS and 2 * size > self.bytes:
-            self.bytes = min(2 * size, _FULL_BYTES)
+        if seconds < SLOW_SECONDS:
+            self.bytes = max(self.bytes, min(2 * size + _MARGIN_BYTES, _FULL_BYTES))
