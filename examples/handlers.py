@@ -23,7 +23,7 @@ all_shipped = asyncio.Event()
 async def ship(record: holdfast.Record) -> None:
     customer = (record.key or b"").decode()
     if record.attempt == 1 and record.value == b"lamp":
-        raise RetryLater(0.2)  # the van was full; what follows for this customer waits
+        raise RetryLater(0.2)  # the label may be unreadable; what follows for this customer waits
     if customer not in known:
         raise RejectRecord(f"nobody knows {customer!r}")  # another attempt would not help
     shipped.append(f"{record.value.decode()} to {known[customer]}")
