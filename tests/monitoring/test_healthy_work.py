@@ -160,6 +160,24 @@ async def test_more_workers_help_only_once_the_calls_are_no_longer_postponed(wor
     assert (await bus.diagnose_group("g")).more_workers_help
 
 
+async def test_earlier_postponed_calls_do_not_hide_workers_that_are_busy_with_long_jobs(world):
+    test, bus = world
+    refusals = [ParkRecord(5) for _ in range(3)]
+
+    @test.subscriber("t", ordering="none", concurrency=2, timeout=3600, **QUIET)
+    async def work(value: int):
+        if refusals:
+            raise refusals.pop()
+        await bus.clock.sleep(3000)
+
+    await bus.publish_many("t", range(50))
+    await test.advance(110)
+    assert (await bus.diagnose_group("g")).bottleneck == "postponing"
+    await test.advance(20)
+    found = await bus.diagnose_group("g")
+    assert (found.more_workers_help, found.postponed_share) == (True, 0)
+
+
 async def test_one_record_that_is_polled_often_does_not_hide_busy_workers(world):
     test, bus = world
     await bus.create_group("g", GroupDefinition(topics="t", ordering="none"))
