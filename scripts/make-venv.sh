@@ -19,18 +19,22 @@ if [ -z "$python" ]; then
   exit 1
 fi
 
+# From version 23 on, the system's pip can install into another environment, which is faster than ensurepip.
+has_new_pip() { "$python" -c 'import pip, sys; sys.exit(int(pip.__version__.split(".")[0]) < 23)' 2>/dev/null; }
+
 # A virtual environment needs pip, which Debian and Ubuntu package apart (python3-venv); a system
 # pip or virtualenv will do as well.
+python_with_pip=$venv/bin/python
 if ! "$venv/bin/python" -m pip --version >/dev/null 2>&1; then
   making="making $venv with $("$python" --version)"
   rm -rf "$venv"
-  if "$python" -c 'import ensurepip, venv' >/dev/null 2>&1 && step "$making" "$python" -m venv "$venv"; then
+  if has_new_pip && step "$making" "$python" -m venv --without-pip "$venv"; then
+    python_with_pip=$python
+  elif "$python" -c 'import ensurepip, venv' >/dev/null 2>&1 && step "$making" "$python" -m venv "$venv"; then
     :
   elif "$python" -m virtualenv --version >/dev/null 2>&1; then
     rm -rf "$venv"
     step "$making" "$python" -m virtualenv "$venv"
-  elif "$python" -m pip --version >/dev/null 2>&1 && "$python" -m venv --without-pip "$venv"; then
-    step "$making" "$python" -m pip --python "$venv/bin/python" install --disable-pip-version-check pip
   else
     rm -rf "$venv"
     version=$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
@@ -40,29 +44,32 @@ if ! "$venv/bin/python" -m pip --version >/dev/null 2>&1; then
   fi
 fi
 
+install_with_pip() {
+  text=$1
+  shift
+  step "$text" "$python_with_pip" -m pip --python "$venv/bin/python" install --disable-pip-version-check \
+    --no-input --no-compile --only-binary :all: --constraint constraints.txt "$@"
+}
+
 install() {
   text=$1
   shift
-  step "$text" "$venv/bin/python" -m pip install --disable-pip-version-check --no-input \
-    --constraint constraints.txt "$@"
+  step "$text" "$venv/bin/python" "$(dirname "$0")/install.py" "$@"
 }
 
 # An editable install warns that folders beside it may be mistaken for the package; ours are links to it.
 export PYTHONWARNINGS=ignore
 if [ "$packages" = slow-tests ]; then
-  # This step follows the step `dev`. Tests import few of these packages' modules, so none is compiled ahead.
-  install "installing the large packages of the slow tests (800 MB)" --no-compile \
-    --build-constraint constraints.txt --editable '.[dev,slow-tests]'
+  # This step follows the step `dev`.
+  install "installing the large packages of the slow tests (800 MB)" --editable '.[dev,slow-tests]'
   exit
 fi
-# The pinned pip first: older ones cannot constrain what builds use.
-install "updating pip" --no-compile pip setuptools
+# The pinned pip comes first, because older ones cannot constrain what builds use. A mirror may lack uv.
+install_with_pip "installing pip and uv" pip uv || install_with_pip "installing pip without uv" pip
 if [ "$packages" = runtime ]; then
-  # The demo imports few of these packages' modules, and Python compiles those when it needs them.
-  install "installing Holdfast" --no-compile --build-constraint constraints.txt --editable .
+  install "installing Holdfast" --editable .
   exit
 fi
-install "installing Holdfast and the tools for development (700 MB, about a minute)" \
-  --build-constraint constraints.txt --editable '.[dev]'
+install "installing Holdfast and the tools for development (600 MB)" setuptools --editable '.[dev]'
 # The old compiler asks for an old protobuf, but does not need it. With --no-deps, the tests run on a new one.
 install "installing the protobuf compiler" --no-deps grpcio-tools
