@@ -229,6 +229,42 @@ def test_receive_gets_large_records_over_a_slow_link(scene):
     assert scene.play(story, 1.5)
 
 
+async def prefer_a_follower(connection):
+    follower = connection.after(await connection.leader(1))
+    connection._leader, connection._preferred = None, follower
+    return follower
+
+
+async def miss_a_large_answer(bus):
+    with pytest.raises(DeadlineExceededError, match="slow link"):
+        await bus.receive("g", definition=GroupDefinition(topics=["t"], start="earliest"))
+    await asyncio.sleep(8)  # A simulated link also carries the rest of a cancelled answer.
+    assert not await bus.receive("g")
+
+
+def test_receive_keeps_its_long_limit_through_empty_polls_until_the_missed_record_returns(scene):
+    async def story(bus):
+        await miss_a_large_answer(bus)
+        await asyncio.sleep(30)
+        await prefer_a_follower(bus._connected)
+        return await bus.receive("g")
+
+    scene.play(lambda bus: many(bus, [LARGE]))
+    assert len(scene.play(story, 1)) == 1
+
+
+def test_a_small_poll_after_a_timeout_leaves_a_follower_that_freezes(scene):
+    async def story(bus):
+        await miss_a_large_answer(bus)
+        follower, began = await prefer_a_follower(bus._connected), scene.now
+        asyncio.get_running_loop().call_later(0.5, scene.freeze, follower.address)
+        assert not await bus.receive("g", wait=1)
+        return scene.now - began
+
+    scene.play(lambda bus: many(bus, [LARGE]))
+    assert 2 < scene.play(story, 1) < 6.5  # Two attempts wait for 1 s each, and the first up to 4 s more.
+
+
 @pytest.mark.parametrize("write", [keyed, many, transaction])
 def test_a_large_request_leaves_a_frozen_leader_at_the_election(scene, write):
     async def story(bus):

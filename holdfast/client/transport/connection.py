@@ -24,9 +24,11 @@ from holdfast.client.transport.credentials import Credentials
 from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import is_from_broker, is_timeout, is_uncertain
+from holdfast.client.transport.freeze_check import unless_frozen
 from holdfast.client.transport.history import KnownHistory, describe
 from holdfast.client.transport.history_watch import HistoryWatch, Statuses
 from holdfast.client.transport.known_term import KnownTerm
+from holdfast.client.transport.name_watch import warn_of_failed_lookups
 from holdfast.client.transport.near_broker import NearBroker
 from holdfast.client.transport.newer_leader import NewerLeader
 from holdfast.client.transport.retry_budget import RetryBudget
@@ -152,6 +154,8 @@ class Connection:
         self._leader: Endpoint | None = None
         self._finding_leader: asyncio.Task[None] | None = None
         self._following: list[asyncio.Task[None]] = []
+        #: This is set when a call fails or the leader is missing, which DNS may explain.
+        self._needs_broker = asyncio.Event()
         self._term = KnownTerm()
         self.history = KnownHistory()
         self.event_times = EventTimes()
@@ -243,6 +247,9 @@ class Connection:
         self._credentials.accepted = True
         if self._standbys:
             await self._history_watch.wait(_PROMOTION_SECONDS)
+        if self.effects.channel is REAL.channel:
+            warning = warn_of_failed_lookups(self._needs_broker, lambda: self.endpoints)
+            self._following.append(self.loop.create_task(warning))
         if self.effects.look_seconds:
             watching = check_after_sleep(lambda: self.endpoints, self.effects.wall_us)
             self._following.append(self.loop.create_task(watching))
@@ -349,6 +356,9 @@ class Connection:
                 call = cast("Awaitable[_Response]", self._shared.send(endpoint, request, timeout))
             else:
                 call = endpoint.unary(method, request, timeout)
+            if travel and not endpoint.leads and isinstance(request, bus_pb2.ReceiveRequest):
+                # Only a large answer needs the added time, and this answer may well be empty.
+                call = unless_frozen(call, try_seconds, endpoint, self.endpoints, self.effects.jitter)
             response = await self._unless_elected(call, request, endpoint)
             self.request_limit.answered(size, _loop_time() - sent_at)
             self.budget.answered()
@@ -429,6 +439,7 @@ class Connection:
         if breaker is not None:
             if _blames_broker(error) and not isinstance(error, NoLeaderError | StaleGroupError):
                 breaker.failed()
+                self._needs_broker.set()
             else:
                 breaker.answered()
         if self._leader is endpoint and _blames_broker(error):
@@ -462,6 +473,7 @@ class Connection:
         """
         if self._closed or not self._endpoints:
             raise ClosedError("the client is not connected")
+        self._needs_broker.set()
         try:
             leader = await self._search(self.endpoints, self._is_nearest_to_leader).result(timeout)
         except DeadlineExceededError as error:
