@@ -21,6 +21,8 @@ _LOG_SECONDS = 1.5
 
 async def outage(scene: Scene, fleet: Fleet) -> None:
     """Kill all brokers, fill the outboxes, and start the brokers again under the usual traffic."""
+    # The previous step's last events must not wait for the outage, or that step would report its delay.
+    await fleet.catch_up()
     target, rate, began = scene.target, fleet.rate, time.monotonic()
     async with _forbidding_expulsions(scene):
         with scene.fault("kill", ",".join(target.nodes), "all at once, while outboxes fill", recovers=False):

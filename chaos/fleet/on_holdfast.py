@@ -63,7 +63,7 @@ class Publisher:
     """Publishes each event with a call of its own. It gets an outbox in SQLite when it first needs one."""
 
     #: At the default pace, the idle relays of all publishers would take the processors from the brokers.
-    _poll_seconds: float | None = 0.5
+    _poll_seconds: float | None = 3.0
 
     def __init__(self, plan: Plan, number: int) -> None:
         self._bus = holdfast.connect(plan.endpoints, name=f"p{number}")
