@@ -30,6 +30,7 @@ from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import Caller
 from holdfast.rpc.runtime.returns import Returns
+from holdfast.rpc.runtime.round_limit import RoundLimit
 from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -40,6 +41,8 @@ _AFTER_A_FAULT_S = 0.1
 _PULSE_S = 0.1
 #: uvloop runs a timer at once if less than half a millisecond is left, so a shorter wait would spin.
 _SHORTEST_WAIT_S = 0.001
+#: The members' streams make about this many fetches in one round of the event loop.
+_FETCHES_PER_ROUND = 12
 
 
 class Timers(Protocol):
@@ -97,6 +100,7 @@ class GroupHost:
         self.dismiss_receivers: Callable[[str], Awaitable[None]] | None = None
         self._topics_index = bridge.progress.topics_index
         self.returns = Returns(store, bridge)
+        self.fetches = RoundLimit(_FETCHES_PER_ROUND)
         cache = BatchCache(settings.batch_cache_bytes)
         self.live = LiveGroups(
             term,

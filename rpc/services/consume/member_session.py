@@ -198,7 +198,7 @@ class MemberSession:
             HoldfastError: the stream ended for another reason than an orderly leave.
         """
         session = self._session
-        sent_at = self._loop.time()
+        sent_at, has_turn = self._loop.time(), False
         while True:
             self._wake.clear()
             if session.ended is not None:
@@ -210,6 +210,11 @@ class MemberSession:
             is_owed = self._live.owes(session)
             message = self._next_control(confirmations=self._confirmations_due() and not is_owed)
             if message is None and (is_owed or self._asks):
+                if not (has_turn or self._host.fetches.take()):
+                    await self._host.fetches.wait()
+                    has_turn = True
+                    continue  # The control messages that have come meanwhile go first.
+                has_turn = False
                 if self._egress.full:
                     self._live.pass_on(session)
                     await self._egress.turn()

@@ -14,7 +14,8 @@ from holdfast.cluster.delivery.membership.sessions import Session
 class Turns:
     """Tracks the streams that wait for records, and whose turn it is to fetch.
 
-    A stream that is woken fetches at once, or passes its turn on before it does anything that may take long.
+    A stream that is woken fetches as soon as any stream may, or passes its turn on before it does anything
+    that may take longer.
     """
 
     def __init__(self, state: GroupState) -> None:

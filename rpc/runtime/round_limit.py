@@ -1,0 +1,41 @@
+"""Keeps the rounds of the event loop short while many streams have work.
+
+A publish, a status call and a member's return each need several rounds. If hundreds of members fetched their
+backlogs in every round, those calls would take seconds, and clients would take the leader for unreachable.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+
+
+class RoundLimit:
+    """Gives out a number of turns, and the next ones only in the next round, in the order of asking."""
+
+    def __init__(self, turns: int) -> None:
+        self._turns = self._left = turns
+        self._loop = asyncio.get_running_loop()
+        self._waiting: deque[asyncio.Future[None]] = deque()
+
+    def take(self) -> bool:
+        """Take a turn if one is left. Otherwise return False; the caller must then ``wait`` at once."""
+        if not self._left:
+            return False
+        self._left -= 1
+        if not self._left:
+            # Only the last turn plans the renewal, so that a quiet broker runs hardly any extra round.
+            self._loop.call_soon(self._renew)
+        return True
+
+    async def wait(self) -> None:
+        """Wait for a turn, and take it."""
+        self._waiting.append(turn := self._loop.create_future())
+        await turn
+
+    def _renew(self) -> None:
+        self._left = self._turns
+        while self._waiting and self._left:
+            if not (turn := self._waiting.popleft()).cancelled():
+                turn.set_result(None)
+                self.take()

@@ -1,0 +1,70 @@
+"""Members with backlogs take turns, so that the leader stays quick for everybody else."""
+
+import asyncio
+
+from holdfast import Record
+from holdfast.cluster.levels import LATEST
+from holdfast.rpc.runtime import group_host
+from holdfast.rpc.runtime.round_limit import RoundLimit
+from tests.support.sim_stage import OPTIONS, Stage
+
+
+async def test_each_round_serves_the_next_few_and_skips_those_that_have_left():
+    limit, rounds = RoundLimit(3), [[]]
+
+    async def ask(number):
+        if not limit.take():
+            await limit.wait()
+        rounds[-1].append(number)
+
+    tasks = [asyncio.create_task(ask(number)) for number in range(11)]
+    for _ in range(8):
+        await asyncio.sleep(0)
+        tasks[7].cancel()
+        rounds.append([])
+    assert list(filter(None, rounds)) == [[0, 1, 2], [3, 4, 5], [6, 8, 9], [10]]
+    assert limit.take()
+
+
+def publish_beside_backlogs(groups=40, records=24):
+    """Return the virtual seconds of a publish while each callback of the leader takes a millisecond."""
+    stage, calls = Stage(1, LATEST), []
+    process = stage.program()
+
+    async def handle(record: Record):
+        calls.append(record.offset)
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("busy", partitions=1)
+            await bus.create_topic("quiet", partitions=1)
+            await bus.publish("quiet", b"")
+            for number in range(groups):
+                bus.subscriber("busy", group=f"g{number}", ordering="none", prefetch=1)(handle)
+            worker = asyncio.create_task(bus.run(signals=False))
+            await asyncio.sleep(1)
+            stage.front.processes[stage.sim.leader().node_id].loop.callback_s = 0.001
+            await bus.publish_many("busy", [b""] * records)
+            await asyncio.sleep(0.3)
+            began = stage.sim.world.now
+            for _ in range(5):
+                await bus.publish("quiet", b"")
+            seconds = (stage.sim.world.now - began) / 5
+            while len(calls) < groups * records:
+                await asyncio.sleep(0.1)
+            bus.stop()
+            await worker
+            return seconds
+
+    try:
+        return stage.run(story(), process)
+    finally:
+        stage.front.close()
+
+
+def test_a_publish_does_not_wait_for_every_member_with_a_backlog(monkeypatch):
+    seconds = []
+    for turns in (2, 1_000):
+        monkeypatch.setattr(group_host, "_FETCHES_PER_ROUND", turns)
+        seconds.append(publish_beside_backlogs())
+    assert seconds[0] < seconds[1] / 2
