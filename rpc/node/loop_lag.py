@@ -24,11 +24,16 @@ _MAX_INTERVALS = 8
 class LoopLag:
     """Keeps the lags of the last minute. Their median ignores a burst, such as the members' return.
 
+    Args:
+        held_back: returns for how many seconds work has waited that is kept out of the loop's turns. That
+            wait counts as lag, or a limit on the turns would hide the saturation.
+
     Attributes:
         seconds: the median lag. Any thread may read it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, held_back: Callable[[], float] = lambda: 0.0) -> None:
+        self._held_back = held_back
         self.seconds = 0.0
         size = round(_WINDOW_SECONDS / _INTERVAL_SECONDS)
         self._lags = deque([0.0] * size, maxlen=size)
@@ -47,5 +52,6 @@ class LoopLag:
 
     def add(self, lag: float) -> None:
         """Note a timer's lag, also for the intervals that it has overrun."""
-        self._lags.extend([lag] * min(1 + round(lag / _INTERVAL_SECONDS), _MAX_INTERVALS))
+        intervals = min(1 + round(lag / _INTERVAL_SECONDS), _MAX_INTERVALS)
+        self._lags.extend([max(lag, self._held_back())] * intervals)
         self.seconds = median_low(self._lags)

@@ -64,6 +64,10 @@ class Coordinator:
         """Return the event loop's time since which a member waits for its readmission, or infinity."""
         return next(iter(self._arrivals.values()), math.inf)
 
+    def fetch_wait(self) -> float:
+        """Return the longest time for which a member's stream now waits for its turn to fetch, in seconds."""
+        return 0.0 if self.current is None else self.current.fetches.longest_wait
+
     def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
         """Claim records of a session on this node for a transaction.
 

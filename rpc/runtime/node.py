@@ -101,7 +101,6 @@ class Node:
         self.settings, self.topology, self.version, self.connect = settings, topology, version, connect
         self.store, self.bridge, self.engine, self.clock = store, bridge, engine, clock
         self.started = clock.monotonic()
-        self.loop_lag = LoopLag()
         self.events = events
         self.logged_events = logged = logged_events or events
         #: This counts a refused publish by reason and topic. It does nothing until monitoring replaces it.
@@ -137,6 +136,7 @@ class Node:
         self.leader = LeaderCall(bridge, topology, connect)
         self.leader_waits = LeaderWaits(bridge, bounds.max_sessions)
         self.groups = Coordinator(bridge, topology, self._make_host)
+        self.loop_lag = LoopLag(self.groups.fetch_wait)
 
         self.policy = Policy(store, bridge, settings.auth, Refusals(clock, events))
         self.topics = TopicCache(store, bridge, lambda name: self.policy.may(Need(None, "topic", name)))

@@ -16,7 +16,12 @@ class RoundLimit:
     def __init__(self, turns: int) -> None:
         self._turns = self._left = turns
         self._loop = asyncio.get_running_loop()
-        self._waiting: deque[asyncio.Future[None]] = deque()
+        self._waiting: deque[tuple[float, asyncio.Future[None]]] = deque()
+
+    @property
+    def longest_wait(self) -> float:
+        """Return the seconds for which the next in line has waited, or 0."""
+        return self._loop.time() - self._waiting[0][0] if self._waiting else 0.0
 
     def take(self) -> bool:
         """Take a turn if one is left. Otherwise return False; the caller must then ``wait`` at once."""
@@ -30,12 +35,14 @@ class RoundLimit:
 
     async def wait(self) -> None:
         """Wait for a turn, and take it."""
-        self._waiting.append(turn := self._loop.create_future())
+        turn = self._loop.create_future()
+        self._waiting.append((self._loop.time(), turn))
         await turn
 
     def _renew(self) -> None:
         self._left = self._turns
         while self._waiting and self._left:
-            if not (turn := self._waiting.popleft()).cancelled():
+            _, turn = self._waiting.popleft()
+            if not turn.cancelled():
                 turn.set_result(None)
                 self.take()

@@ -27,7 +27,7 @@ async def test_each_round_serves_the_next_few_and_skips_those_that_have_left():
 
 
 def publish_beside_backlogs(groups=40, records=24):
-    """Return the virtual seconds of a publish while each callback of the leader takes a millisecond."""
+    """Return the virtual seconds of a publish at a slow leader, and whether that leader looks saturated."""
     stage, calls = Stage(1, LATEST), []
     process = stage.program()
 
@@ -43,9 +43,13 @@ def publish_beside_backlogs(groups=40, records=24):
                 bus.subscriber("busy", group=f"g{number}", ordering="none", prefetch=1)(handle)
             worker = asyncio.create_task(bus.run(signals=False))
             await asyncio.sleep(1)
-            stage.front.processes[stage.sim.leader().node_id].loop.callback_s = 0.001
+            leader = stage.front.processes[stage.sim.leader().node_id]
+            leader.loop.callback_s = 0.001
             await bus.publish_many("busy", [b""] * records)
             await asyncio.sleep(0.3)
+            lag = leader.services.node.loop_lag
+            for _ in range(240):
+                lag.add(0.0)  # These are a minute's timers, and all are on time.
             began = stage.sim.world.now
             for _ in range(5):
                 await bus.publish("quiet", b"")
@@ -54,7 +58,7 @@ def publish_beside_backlogs(groups=40, records=24):
                 await asyncio.sleep(0.1)
             bus.stop()
             await worker
-            return seconds
+            return seconds, lag.is_saturated
 
     try:
         return stage.run(story(), process)
@@ -62,9 +66,11 @@ def publish_beside_backlogs(groups=40, records=24):
         stage.front.close()
 
 
-def test_a_publish_does_not_wait_for_every_member_with_a_backlog(monkeypatch):
-    seconds = []
+def test_a_publish_overtakes_members_with_backlogs_whose_wait_counts_as_saturation(monkeypatch):
+    results = []
     for turns in (2, 1_000):
         monkeypatch.setattr(group_host, "_FETCHES_PER_ROUND", turns)
-        seconds.append(publish_beside_backlogs())
+        results.append(publish_beside_backlogs())
+    seconds, saturated = zip(*results, strict=True)
+    assert saturated == (True, False)
     assert seconds[0] < seconds[1] / 2
