@@ -1,12 +1,13 @@
 """Members with backlogs take turns, so that the leader stays quick for everybody else."""
 
 import asyncio
+from contextlib import AsyncExitStack
 
 from holdfast import Record
 from holdfast.cluster.levels import LATEST
 from holdfast.rpc.runtime import group_host
 from holdfast.rpc.runtime.round_limit import RoundLimit
-from tests.support.sim_stage import OPTIONS, Stage
+from tests.support.sim_stage import OPTIONS, Stage, play
 
 
 async def test_each_round_serves_the_next_few_and_skips_those_that_have_left():
@@ -74,3 +75,33 @@ def test_a_publish_overtakes_members_with_backlogs_whose_wait_counts_as_saturati
     seconds, saturated = zip(*results, strict=True)
     assert saturated == (True, False)
     assert seconds[0] < seconds[1] / 2
+
+
+def delay_each_turn(monkeypatch, seconds):
+    monkeypatch.setattr(RoundLimit, "take", lambda _: False)
+    monkeypatch.setattr(RoundLimit, "wait", lambda _: asyncio.sleep(seconds))
+
+
+def test_a_group_keeps_its_rate_behind_a_long_line(monkeypatch):
+    async def story(bus, worker):
+        async with AsyncExitStack() as stack:
+            seen = [
+                await stack.enter_async_context(worker("a", ordering="none", rate_limit=5)) for _ in range(4)
+            ]
+            delay_each_turn(monkeypatch, 0.08)
+            await bus.publish_many("a", [b""] * 20)
+            await asyncio.sleep(5)
+            assert sum(map(len, seen)) == 20
+
+    play(story)
+
+
+def test_a_settled_at_most_once_record_does_not_wait_a_second_time(monkeypatch):
+    async def story(bus, worker):
+        async with worker("a", semantics="at_most_once") as seen:
+            delay_each_turn(monkeypatch, 0.5)
+            await bus.publish("a", b"once")
+            await asyncio.sleep(0.75)
+            assert seen == ["once"]
+
+    play(story)

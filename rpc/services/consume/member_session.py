@@ -210,7 +210,7 @@ class MemberSession:
             is_owed = self._live.owes(session)
             message = self._next_control(confirmations=self._confirmations_due() and not is_owed)
             if message is None and (is_owed or self._asks):
-                if not (has_turn or self._host.fetches.take()):
+                if not (has_turn or self._host.fetches.take() or self._live.is_fetch_urgent(session)):
                     await self._host.fetches.wait()
                     has_turn = True
                     continue  # The control messages that have come meanwhile go first.

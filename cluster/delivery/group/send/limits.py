@@ -44,7 +44,7 @@ class GroupLimits:
         return (self._shared.whole,) if replay is None else (replay.limiter, self._shared.whole)
 
     @property
-    def _is_off(self) -> bool:
+    def is_off(self) -> bool:
         """Tell whether no limit can apply, so that the usual group pays nothing for limits in a fetch."""
         return not (self._is_replay or self._shared.whole.is_on or self._shared.tenants.is_on)
 
@@ -94,7 +94,7 @@ class GroupLimits:
 
     def allowance(self, session: Session, wanted: int, now: float) -> int:
         """Return how many of the wanted records a member may be sent now. A refused member is woken later."""
-        if self._is_off:
+        if self.is_off:
             return wanted
         self.advance(now)
         claimant = self._claimants[session]
@@ -112,19 +112,19 @@ class GroupLimits:
 
     def is_waiting(self, session: Session) -> bool:
         """Tell whether a member waits for a rate, which will wake that member."""
-        if self._is_off or (claimant := self._claimants.get(session)) is None:
+        if self.is_off or (claimant := self._claimants.get(session)) is None:
             return False
         return any(limiter.is_waiting(WHOLE, claimant) for limiter in self._rates)
 
     def retries_first(self, session: Session) -> int:
         """Return how many retries may go before first attempts in a member's next delivery."""
-        if self._is_off:
+        if self.is_off:
             return UNLIMITED
         return min(limiter.retries_first(WHOLE, self._claimants[session]) for limiter in self._rates)
 
     def sent(self, session: Session, fetched: Fetched | None) -> None:
         """Count the records that a member's fetch has found, which ends the turns of the tenants."""
-        if self._is_off:
+        if self.is_off:
             return
         self._shared.tenants.end_turns(self._tenants.claimant)
         if self._shared.tenants.is_on and len(self._shared.groups) > 1:
@@ -141,7 +141,7 @@ class GroupLimits:
 
     def end_fetch(self, session: Session, now: float, *, keeps_turn: bool) -> None:
         """Pass on what a member has left of the rates."""
-        if self._is_off:
+        if self.is_off:
             return
         if not keeps_turn and (claimant := self._claimants.get(session)) is not None:
             for limiter in self._rates:
