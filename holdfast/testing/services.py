@@ -269,11 +269,24 @@ class _LocalGroups(Coordinator):
         return self.host().claim(consumed)
 
 
+class _NoLine:
+    """Stands in for ``Returns`` and ``RoundLimit``, because a test has no crowd that must take turns."""
+
+    longest_wait = 0.0
+
+    def take(self) -> bool:
+        return True
+
+    async def wait_for_turn(self, group: str) -> None:
+        pass
+
+
 class _LocalHost:
     """Stands in for the ``GroupHost`` of one term. The broker itself tells its groups of each log entry."""
 
     def __init__(self, broker: LocalBroker, timers: Timers) -> None:
         self.pacer, self.timers = Pacer(), timers
+        self.returns = self.fetches = _NoLine()
         self._broker = broker
         self.live = broker.live
         self.term = broker.live.term
