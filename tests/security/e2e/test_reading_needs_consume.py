@@ -55,9 +55,9 @@ async def test_dead_letters_are_read_only_with_consume_on_their_origin(tmp_path)
         ):
             with pytest.raises(PermissionDeniedError, match=NO_CONSUME):
                 await read()
-        for topic in ("dead", "pay"):
+        for topic, letters in {"dead": 1, "pay": 0}.items():
             result = await keeper.discard_dead_letters(topic, dry_run=True)
-            assert (result.matched, result.sample) == (1, ())
+            assert (result.matched, result.sample) == (letters, ())
         result = await keeper.redrive_dead_letters("dead", dry_run=True)
         assert (result.matched, result.sample) == (1, ())
         assert [record async for record in cluster.admin.replay("mine")] == []
