@@ -58,7 +58,7 @@ URGENT = {
     "/holdfast.v1.EventBus/Receive": 4,  # Most callers send their acks with this method.
     "/holdfast.v1.EventBus/Transact": 3,
     "/holdfast.v1.EventBus/TransactMany": 3,
-    "/grpc.health.v1.Health/Check": 3,
+    "/grpc.health.v1.Health/Check": 1,  # Probes are few, and gRPC registers this method itself.
     # Clients need these methods to continue at a new leader.
     "/holdfast.v1.Cluster/GetStatus": 16,
     "/holdfast.v1.Topics/GetTopic": 3,
