@@ -232,6 +232,7 @@ def test_process_says_when_it_is_ready_and_stops_on_a_signal(signum: int, tmp_pa
         assert process.wait(20) == 0, rest
 
 
+@pytest.mark.not_with_secure("starts its own broker without certificates")
 def test_a_broker_warns_and_works_without_the_private_method_of_grpcio(tmp_path: Path) -> None:
     program = f"from holdfast.rpc.process import call_intake\ncall_intake.SUPPORTED = False{SERVE}"
     command = [sys.executable, "-c", program, "listen=127.0.0.1:0", f"data_dir={tmp_path}", "log.format=json"]

@@ -116,8 +116,8 @@ async def test_an_outage_counts_towards_the_timeout_only_while_the_caller_waits(
         failed.set()
         raise UnavailableError("gone")
 
-    async def read_one_batch(replay, call):
-        response = await read(replay, call)
+    async def read_one_batch(*arguments):
+        response = await read(*arguments)
         if response.batches:
             monkeypatch.setattr(ResumingReplay, "_read", fail)
         return response
