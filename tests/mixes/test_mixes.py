@@ -156,7 +156,7 @@ KNOWN_RACE = pytest.mark.xfail(
 )
 
 
-@pytest.mark.parametrize("seconds", [62.0, 66.0, pytest.param(70.0, marks=KNOWN_RACE)])
+@pytest.mark.parametrize("seconds", [62.0, 66.0, pytest.param(70.0, marks=KNOWN_RACE), 70.002])
 async def test_first_attempts_get_the_slot_of_a_hanging_call_under_a_rate(monkeypatch, seconds):
     monkeypatch.setattr("tests.mixes.worker.DEAF", seconds)
     assert await violations(HANGS_UNDER_A_RATE) == []

@@ -760,7 +760,10 @@ class RunnerCore:
 
     def _give_back_behind(self, ended: Call, now: float, out: list[Decision]) -> None:
         """Release the records behind a call without an outcome, because brokers count their wait as work."""
-        if ended.has_overrun or ended.lost:
+        if ended.has_overrun:
+            # Even a retry that has just arrived goes back, because a first attempt must get the free slot.
+            self._give_back_blocked([ended], math.inf, out)
+        elif ended.lost:
             self._give_back_blocked([ended], now - self.policy.max_lease * _NEGLIGIBLE_WAIT, out)
 
     def _give_back_blocked(self, calls: Collection[Call], moment: float, out: list[Decision]) -> None:
@@ -782,7 +785,7 @@ class RunnerCore:
 
         So ``tick`` passes a ``moment`` half of ``max_lease`` ago, which leaves the release time to arrive.
         If A's call ends at 24 s, its outcome restarts no lease, and B would have only 6 s left for its own
-        call. ``_give_back_behind`` therefore releases B once more, with a ``moment`` just before now.
+        call. ``_give_back_behind`` therefore releases B once more, however briefly B has waited.
         """
         if not self._queues.waiting or all(call.first_began >= moment for call in calls):
             return
