@@ -24,6 +24,7 @@ class Draft:
     Attributes:
         room: the message's limit in bytes.
         lingered: the deadline of a batch that already waits for credits, if there is one.
+        allowance: how many more records may be leased, by the member's credits and all limits.
         looks_left: how many more records may be passed over.
         retries: the leased retries, which will be packed together with their flow's first attempts.
         stored: the stored batches of the picked records, for a client that cannot read sparse batches.
@@ -39,6 +40,7 @@ class Draft:
     now: float
     stamp_us: int
     lingered: float | None
+    allowance: int
     fetched: Fetched = field(default_factory=Fetched)
     looks_left: int = MOST_LOOKED_AT
     retries: dict[Flow, list[Pick]] = field(default_factory=dict)
@@ -50,7 +52,7 @@ class Draft:
         holder = self.holder
         self.lease = holder.lease + 1
         #: This is a slot's share of the member's prefetch.
-        self.per_slot = (holder.credits + holder.in_flight) // holder.concurrency
+        self.per_slot = (self.allowance + holder.in_flight) // holder.concurrency
 
     @property
     def bytes_left(self) -> int:
@@ -67,12 +69,17 @@ class Draft:
         """Return a cache without joined batches, for a client that takes only stored ones."""
         return BatchCache()
 
+    def spend(self, records: int) -> None:
+        """Count leased records."""
+        self.allowance -= records
+        self.holder.credits -= records
+
     def reserve(self, flow: Flow, pick: Pick) -> None:
         """Keep a leased record that has failed before, to pack it with the others of its flow."""
         offset, columns = pick
         self.retries.setdefault(flow, []).append(pick)
         self.room -= columns.row.length if self.holder.whole_only else columns.size_of(offset - columns.base)
-        self.holder.credits -= 1
+        self.spend(1)
         self.fetched.retries += 1
 
     def pack(self, flow: Flow, picks: list[Pick]) -> None:

@@ -19,6 +19,10 @@ class FlowFetch(FlowReader):
     """Implements ``partition.fetch.Fetch``, which describes each method."""
 
     @property
+    def allowance(self) -> int:
+        return self.draft.allowance
+
+    @property
     def bytes_left(self) -> int:
         return self.draft.bytes_left
 
@@ -39,7 +43,7 @@ class FlowFetch(FlowReader):
         return self.flow in self.draft.retries
 
     def fits(self, records: int, size: int) -> bool:
-        return records < self.holder.credits and size < self.draft.bytes_left
+        return records < self.draft.allowance and size < self.draft.bytes_left
 
     def count_looks(self, records: int) -> None:
         self.draft.looks_left -= records
@@ -51,7 +55,7 @@ class FlowFetch(FlowReader):
         self.draft.has_more = True
 
     def send(self, picks: list[Pick]) -> None:
-        self.holder.credits -= len(picks)
+        self.draft.spend(len(picks))
         self.draft.pack(self.flow, picks)
 
     def send_run(self, run: Run) -> None:

@@ -36,7 +36,7 @@ class FlowReader:
         if not self.holder.whole_only:
             # Read ahead only from the cursor on. Records below the cursor are redelivered one by one, so
             # their neighbours are not needed.
-            ahead = max(self.holder.credits, _MIN_AHEAD) if offset >= flow.cursor else 0
+            ahead = max(draft.allowance, _MIN_AHEAD) if offset >= flow.cursor else 0
             return draft.cache.at(draft.reader, *flow.key, offset, ahead)
         columns = draft.cache.at(draft.reader, *flow.key, offset)
         if columns.is_joined:

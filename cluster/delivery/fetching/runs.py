@@ -33,7 +33,7 @@ class RunSender:
             self._send_between_skipped(run)
             return
         holder = self._holder
-        most = min(holder.credits, self._flow.room) if run.fresh else holder.credits
+        most = min(self._draft.allowance, self._flow.room) if run.fresh else self._draft.allowance
         if most <= 0:
             return
         # Cut from the cache if possible, so that the stored batch is not read and verified for each part.
@@ -48,20 +48,20 @@ class RunSender:
 
     def _send_between_skipped(self, run: Run) -> None:
         """Lease the unread records that are not skipped, run by run, and pack them into one batch."""
-        flow, holder, picks, used = self._flow, self._holder, list[Pick](), 0
+        draft, flow, holder, picks, used = self._draft, self._flow, self._holder, list[Pick](), 0
         front: Run | Single | None = run
         try:
             while isinstance(front, Run) and front.first < self._records.end and flow.room > 0:
-                if holder.credits <= 0 or used >= self._draft.bytes_left or self._draft.looks_left <= 0:
+                if draft.allowance <= 0 or used >= draft.bytes_left or draft.looks_left <= 0:
                     break
                 first = front.first
                 if first < flow.judged:
                     columns = self._records.columns(first)
-                    stop = min(columns.end, flow.judged, first + flow.room, first + holder.credits)
+                    stop = min(columns.end, flow.judged, first + flow.room, first + draft.allowance)
                     for offset in range(first, min(stop, front.stop or stop)):
                         picks.append((offset, columns))
                         used += columns.size_of(offset - columns.base)
-                        if used >= self._draft.bytes_left:
+                        if used >= draft.bytes_left:
                             break
                     self._take(first, picks[-1][0] + 1)
                     if holder.whole_only:
@@ -69,15 +69,15 @@ class RunSender:
                         break
                 elif not self._records.judge():
                     break
-                front = flow.front(holder, self._draft.stamp_us)
+                front = flow.front(holder, draft.stamp_us)
         except (DamagedRowError, NotLoadedError):
             if not picks:
                 raise
         if picks:
-            self._draft.pack(flow, picks)
+            draft.pack(flow, picks)
         # If the loop stopped at a retry that is due, have the member fetch again, because no other event may
         # come to wake it.
-        self._draft.came_to_due |= isinstance(front, Single)
+        draft.came_to_due |= isinstance(front, Single)
 
     def _send_stored(self, run: Run, most: int) -> None:
         step = read_step(
@@ -118,7 +118,7 @@ class RunSender:
 
     def _waits_for_credits(self, records: int, batches: int) -> bool:
         """Tell whether the last batch should wait briefly for credits, so that it is not sent in parts."""
-        if records < self._holder.credits:
+        if records < self._draft.allowance:
             return False
         by_acks = self._draft.group.definition.semantics != Semantics.AT_MOST_ONCE
         if by_acks and not self._holder.in_flight and batches == 1:
@@ -138,7 +138,7 @@ class RunSender:
         self._draft.fetched.add_sparse(cut(self._flow, list(zip(range(first, end), repeat(columns)))))
 
     def _take(self, first: int, end: int) -> None:
-        self._holder.credits -= end - first
+        self._draft.spend(end - first)
         if self._draft.group.definition.semantics == Semantics.AT_MOST_ONCE:
             self._flow.spend(first, end)
             self._draft.fetched.spent.append((self._flow, (first, end)))

@@ -51,6 +51,7 @@ def next_delivery(
     now: float,
     stamp_us: int,
     retries_first: int = UNLIMITED,
+    allowance: int = UNLIMITED,
 ) -> Fetched | None:
     """Choose the next records for ``holder``, and lease them to it.
 
@@ -65,6 +66,8 @@ def next_delivery(
         now: monotonic seconds.
         stamp_us: the time by the log's clock, with which due times are compared.
         retries_first: at most this many retries go before first attempts.
+        allowance: at most this many records are leased. A limit lowers this number and never the holder's
+            credits, because the credits tell how many free slots the member has.
 
     Returns:
         None if there is nothing to send until a record is appended, settled, given back or due, credits come,
@@ -81,7 +84,8 @@ def next_delivery(
     flows = group.flows_of(holder)
     if not flows:
         return None
-    hand_out = Selection(Draft(reader, group, holder, cache, holder.load.room(room), now, stamp_us, lingered))
+    room, allowance = holder.load.room(room), min(allowance, holder.credits)
+    hand_out = Selection(Draft(reader, group, holder, cache, room, now, stamp_us, lingered, allowance))
     if not (flows := hand_out.with_known_keys(flows)):
         return None
     return _choose(hand_out, group, holder, flows, retries_first, now, stamp_us)
@@ -148,13 +152,9 @@ def _without_prefetch(
 
     Its next suspect would wait behind prefetched records, and a crash would lose those records too.
     """
-    withheld = max(holder.credits - max(holder.concurrency - holder.in_flight, 0), 0)
-    holder.withhold(withheld)
+    hand_out.limit(max(holder.concurrency - holder.in_flight, 0))
     holder.share.has_left_some = True
-    try:
-        return hand_out.from_all(flows, retries_first)
-    finally:
-        holder.restore(withheld)
+    return hand_out.from_all(flows, retries_first)
 
 
 def take_up(

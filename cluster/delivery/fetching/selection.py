@@ -81,7 +81,7 @@ class Selection:
             except DamagedRowError:
                 if draft.is_empty:
                     raise
-            if holder.alone or holder.credits <= 0 or draft.bytes_left <= 0:
+            if holder.alone or draft.allowance <= 0 or draft.bytes_left <= 0:
                 break
         if draft.is_empty:
             return None
@@ -91,6 +91,10 @@ class Selection:
         return draft.finish()
 
     # -- retries and first attempts -----------------------------------------
+
+    def limit(self, most: int) -> None:
+        """Lease at most this many further records."""
+        self._draft.allowance = min(self._draft.allowance, most)
 
     def from_all(self, flows: Sequence[Flow], retries_first: int) -> Fetched | None:
         """Lease retries up to their share of the member, then first attempts, then further retries."""
@@ -102,7 +106,7 @@ class Selection:
         resumes = share.has_paused and share.is_handler
         if failing and not (gives_way or resumes):
             self._lease_retries(
-                failing, min(share.owed(holder.in_flight, holder.credits), retries_first), flows
+                failing, min(share.owed(holder.in_flight, draft.allowance), retries_first), flows
             )
         self._lease_first_attempts(flows)
         if failing and share.debt and holder.linger_until is None and self._group.is_behind_rival(holder):
@@ -120,7 +124,7 @@ class Selection:
                 if draft.is_empty and not self._group.has_waiting_tenants:
                     self._lease_retries(others, share.slots_without_retry, ())
             elif draft.is_empty or not resumes:
-                self._lease_retries(others, share.spare(holder.in_flight, holder.credits), ())
+                self._lease_retries(others, share.spare(holder.in_flight, draft.allowance), ())
             if holder.in_flight > before:
                 share.debt = 0.0  # Clear the debt, because these retries delay no first attempt.
             share.has_left_some |= any(
@@ -135,9 +139,8 @@ class Selection:
         partitions take turns in their worker, so they need no help.
         """
         holder = self._holder
-        # Withheld credits count, because a rate or another limit says nothing about the worker's free slots.
-        granted = holder.credits + holder.withheld
-        return not self._group.owned_partitions and holder.share.may_have_slot(holder.in_flight, granted)
+        may_have_slot = holder.share.may_have_slot(holder.in_flight, holder.credits)
+        return may_have_slot and not self._group.owned_partitions
 
     def _lease_trial(self, flows: Sequence[Flow]) -> None:
         """Lease the retry with the fewest failures as a breaker's trial: older ones may be bad records."""
@@ -157,7 +160,7 @@ class Selection:
     def _lease_retries(self, flows: Sequence[Flow], most: int, rivals: Sequence[Flow]) -> None:
         """Lease due retries, from the flows that have waited longest. For ``rivals``, see ``FairFlow``."""
         draft, holder = self._draft, self._holder
-        enough = holder.in_flight + min(most, holder.credits)
+        enough = holder.in_flight + min(most, draft.allowance)
         dues = {flow: flow.retry_due_us(self._stamp_us) for flow in flows if most > 0}
         for flow in sorted(dues, key=dues.__getitem__):
             if holder.in_flight >= enough or dues[flow] > self._stamp_us:
@@ -190,9 +193,9 @@ class Selection:
         draft, holder = self._draft, self._holder
         turn = holder.turn % len(flows)
         for at in (*range(turn, len(flows)), *range(turn)):
-            if holder.credits <= 0 or draft.bytes_left <= 0 or draft.looks_left <= 0:
+            if draft.allowance <= 0 or draft.bytes_left <= 0 or draft.looks_left <= 0:
                 break
-            judged, credits, withheld = flows[at].judged, holder.credits, 0
+            judged, allowance, withheld = flows[at].judged, draft.allowance, 0
             try:
                 if fetch := open_fetch(draft, flows[at]):
                     withheld = self._withhold(flows[at])
@@ -205,10 +208,10 @@ class Selection:
                 holder.turn = at
                 break  # The intact records are sent first, and the next fetch raises the error.
             finally:
-                holder.restore(withheld)
+                draft.allowance += withheld
             if draft.fetched.needs_budget and flows[at].judged <= judged:
                 holder.turn = at  # A flow that got no time for its filter goes first, or it might starve.
-            elif holder.credits < credits or draft.looks_left <= 0:
+            elif draft.allowance < allowance or draft.looks_left <= 0:
                 # Only a flow that was served passes the turn on. Otherwise the same flow would always come
                 # first, and take all that a tenant's limit allows.
                 holder.turn = at + 1
@@ -229,7 +232,7 @@ class Selection:
             self._group.queue_event(PauseChanged(flow, flow.pause))
 
     def _withhold(self, flow: Flow) -> int:
-        """Take the credits that a handler may not spend on lost records, and return their number.
+        """Take from the allowance what a handler may not spend on lost records, and return that number.
 
         If the handler dies too, each of these records becomes a suspect. Other members are not limited,
         because they may wait for more records before they settle any.
@@ -240,7 +243,7 @@ class Selection:
         if flow.next_offset >= flow.lost_below:
             return 0
         held = sum(it.end - it.first for it in flow.leases.of(holder))
-        withheld = max(holder.credits - max(holder.concurrency - held, _FEW_LOST - held, 0), 0)
-        holder.withhold(withheld)
+        withheld = max(self._draft.allowance - max(holder.concurrency - held, _FEW_LOST - held, 0), 0)
+        self._draft.allowance -= withheld
         holder.share.has_left_some |= withheld > 0
         return withheld

@@ -148,7 +148,7 @@ class FairFlow(KeyedFlow):
         """Pick waiting records, one per tenant in turn, and read on when they run out."""
         used = 0
         while fetch.fits(len(picks), used) and fetch.looks_left > 0:
-            found, size = self.pick_in_turn(fetch, fetch.holder.credits - len(picks), fetch.bytes_left - used)
+            found, size = self.pick_in_turn(fetch, fetch.allowance - len(picks), fetch.bytes_left - used)
             picks += found
             used += size
             if not (fetch.fits(len(picks), used) and (unread := fetch.next_unread())):

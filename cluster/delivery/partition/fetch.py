@@ -27,6 +27,10 @@ class Fetch(Protocol):
     end: int
 
     @property
+    def allowance(self) -> int:
+        """Return how many more records may be leased."""
+
+    @property
     def bytes_left(self) -> int:
         """Return how many bytes of the message are left. The record that exceeds them is the last."""
         ...

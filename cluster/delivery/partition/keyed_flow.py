@@ -60,7 +60,7 @@ class KeyedFlow(Flow):
         used = self._add_runs(fetch, picks, 0, used)
         ready = len(picks)
         while fetch.fits(len(picks), used) and (unread := fetch.next_unread()):
-            at, most = self.cursor, fetch.holder.credits - len(picks)
+            at, most = self.cursor, fetch.allowance - len(picks)
             offsets, size = self.pick(*unread, fetch.holder, fetch.lease, most, fetch.bytes_left - used)
             picks += zip(offsets, repeat(unread[0]))
             used += size
@@ -108,7 +108,7 @@ class KeyedFlow(Flow):
 
     def _pick_ready(self, fetch: Fetch, picked: list[Pick]) -> int:
         """Lease the records that ``next_ready`` finds into an empty list, and return their bytes."""
-        holder, lease, most, room = fetch.holder, fetch.lease, fetch.holder.credits, fetch.bytes_left
+        holder, lease, most, room = fetch.holder, fetch.lease, fetch.allowance, fetch.bytes_left
         key_queues, held = self.key_queues, self.leases.held
         used = 0
         columns: Columns | None = None

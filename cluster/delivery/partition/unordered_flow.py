@@ -47,7 +47,7 @@ class UnorderedFlow(RunFlow):
             run = self.front(holder, fetch.stamp_us)
             if run.fresh or run.stop is None or run.stop - run.first >= _SHORT_RUN:
                 break
-            end = min(run.stop, run.first + holder.credits - len(picks))
+            end = min(run.stop, run.first + fetch.allowance - len(picks))
             found = [(offset, fetch.columns(offset)) for offset in range(run.first, end)]
             self.hand_out_run(run.first, end, holder, fetch.lease)
             picks += found

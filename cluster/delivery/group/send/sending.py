@@ -200,17 +200,15 @@ class Sending:
             holder.linger_until = None
             self.turns.pass_on(session)
             return None
-        withheld, retries_first = holder.credits - allowed, self.limits.retries_first(session)
-        holder.withhold(withheld)
+        retries_first = self.limits.retries_first(session)
         try:
             fetched = next_delivery(
-                reader, self, holder, context.cache, room, now, context.stamp_us(), retries_first
+                reader, self, holder, context.cache, room, now, context.stamp_us(), retries_first, allowed
             )
         except DamagedRowError:
             self.turns.pass_on(session)  # This member must wait for the batch's repair.
             raise
         finally:
-            holder.restore(withheld)
             self._state.partitions.rest()
             if self._flow_events:
                 self._take_flow_events(reader, now)
