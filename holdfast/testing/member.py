@@ -155,7 +155,7 @@ class LocalLink(Link):
             raise session.ended
         if (session.accepts_records and session.holder.takes) or live.owes(session):
             with self._broker.store.read() as reader:
-                batch = live.fetch(reader, session, _ROOM)
+                batch = live.fetch_tail(session, self._broker.index) or live.fetch(reader, session, _ROOM)
             if batch is not None:
                 some = True
                 self._notified = True  # The group may have more records.

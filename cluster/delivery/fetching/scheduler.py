@@ -85,7 +85,7 @@ def next_delivery(
     if not flows:
         return None
     room, allowance = holder.load.room(room), min(allowance, holder.credits)
-    hand_out = Selection(Draft(reader, group, holder, cache, room, now, stamp_us, lingered, allowance))
+    hand_out = Selection(Draft(group, holder, now, allowance, reader, cache, room, stamp_us, lingered))
     if not (flows := hand_out.with_known_keys(flows)):
         return None
     return _choose(hand_out, group, holder, flows, retries_first, now, stamp_us)

@@ -64,6 +64,11 @@ class SuspectSearch:
         #: that have since been settled count.
         self._passed: dict[int, int] = {}
 
+    @property
+    def is_idle(self) -> bool:
+        """Tell whether no member holds a suspect, or is reserved for one."""
+        return self.aside is None and not self._held
+
     def add(self, holder: Holder, suspect: Suspect, now: float, stamp_us: int) -> None:
         """Note that a member is sent a suspect."""
         if suspect.width < _UNLIMITED:

@@ -13,6 +13,7 @@ from typing import ClassVar
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.log.tails import Tail
 from holdfast.cluster.delivery.partition.fetch import Fetch, Pick
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.leases import Holder, Lease, Refused, in_delivery_order, missing
@@ -48,6 +49,18 @@ class Flow(FlowRows):
     @abstractmethod
     def send_first_attempts(self, fetch: Fetch) -> None:
         """Lease and pack records that have not failed, as many as the fetch takes."""
+
+    @property
+    def is_simply_waiting(self) -> bool:
+        """Tell whether the flow had caught up, and has nothing to deliver but what was appended since."""
+        has_failures = len(self.retrying) or self.lost_below > self.window.floor
+        is_undecided = self._transactions or self.unknown_keys or self.unjudged
+        has_caught_up = self._touched_at == self.cursor == self.seen == self.next_offset
+        return has_caught_up and not (self.at_end or self.pause or has_failures or is_undecided)
+
+    @abstractmethod
+    def lease_tail(self, tail: Tail, holder: Holder, lease: int) -> bool:
+        """Lease all of the batch at the cursor, or return False. The flow must be simply waiting."""
 
     @property
     def hides_suspects(self) -> bool:

@@ -8,6 +8,7 @@ from itertools import islice, repeat
 
 from holdfast.cluster.delivery.log.batch_cache import Columns
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.log.tails import Tail
 from holdfast.cluster.delivery.partition.fetch import Fetch, Pick
 from holdfast.cluster.delivery.partition.flow import Find, Flow
 from holdfast.cluster.delivery.partition.key_queues import KeyQueues
@@ -79,6 +80,13 @@ class KeyedFlow(Flow):
                 picks.append(pick)
                 used += pick[1].size_of(pick[0] - pick[1].base)
         return used
+
+    def lease_tail(self, tail: Tail, holder: Holder, lease: int) -> bool:
+        """Lease a single record. If its key is taken, queue the record behind that key, as a search does."""
+        if tail.stored.records > 1 or tail.columns.may_be_skipped:
+            return False
+        picked, _ = self.pick(tail.columns, tail.columns.end, holder, lease, most=1, room=1)
+        return bool(picked)
 
     def pass_begun(self, fetch: Fetch) -> None:
         while self.has_begun(at := self.cursor) and at < min(self.retrying.top, fetch.end):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import abstractmethod
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.log.tails import Tail
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.leases import Holder, RunLeases
 from holdfast.cluster.delivery.partition.outcomes import Run, Single
@@ -27,6 +28,13 @@ class RunFlow(Flow):
     @abstractmethod
     def hand_out_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
         """Lease the run that ``front`` returned, or its first part, to ``holder``."""
+
+    def lease_tail(self, tail: Tail, holder: Holder, lease: int) -> bool:
+        # The time matters only for retries, and a flow that is simply waiting has none.
+        if self.front(holder, stamp_us=0) != Run(tail.stored.first, None):
+            return False
+        self.hand_out_run(tail.stored.first, tail.stored.last + 1, holder, lease)
+        return True
 
     def _stop(self, offset: int) -> int | None:
         """Return where a run from ``offset`` must end: at the next settled, failed or leased record."""

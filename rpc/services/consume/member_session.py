@@ -209,7 +209,12 @@ class MemberSession:
             # records are sent, because a stopping member takes a confirmation to mean that none will follow.
             is_owed = self._live.owes(session)
             message = self._next_control(confirmations=self._confirmations_due() and not is_owed)
-            if message is None and (is_owed or self._asks):
+            asks = message is None and (is_owed or self._asks)
+            # The short way does not wait for a turn. It serves no backlog, and each of its deliveries follows
+            # a publish, so it cannot crowd the publishes out.
+            if asks and (fetched := self._fetch_tail()) is not None:
+                message, has_turn = self._serialise(fetched), False
+            elif asks:
                 if not (has_turn or self._host.fetches.take() or self._live.is_fetch_urgent(session)):
                     await self._host.fetches.wait()
                     has_turn = True
@@ -335,11 +340,22 @@ class MemberSession:
         for error in errors:
             self._emit(AcksRefused(self._session.hello.group, error.reason))
 
+    def _may_fetch(self) -> bool:
+        """Tell whether the session still lasts, and raise an error if the member has lost its grant."""
+        if self._session.ended is not None:
+            return False
+        self._access.check(self._live.definition_for(self._session))
+        return True
+
+    def _fetch_tail(self) -> Fetched | None:
+        if self._egress.full or not self._may_fetch():
+            return None
+        return self._live.fetch_tail(self._session, self._host.visible_index)
+
     def _fetch(self) -> Fetched | None:
         session, settings = self._session, self._settings
-        if session.ended is not None:
+        if not self._may_fetch():
             return None
-        self._access.check(self._live.definition_for(session))
         wanted = settings.decoded_message_bytes if self._records else settings.default_message_bytes
         room = self._egress.allowance(wanted)
         with self._store.read() as reader:

@@ -6,7 +6,9 @@ from collections.abc import Sequence
 
 from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.fetching.handout import Handout
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
+from holdfast.cluster.delivery.fetching.short_way import tail_delivery
 from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
 from holdfast.cluster.delivery.group.send.limits import GroupLimits
 from holdfast.cluster.delivery.group.send.skipping import Skipping
@@ -179,6 +181,27 @@ class Sending:
             # A member whose batch waits for credits keeps its turn, or it would begin each wait anew.
             self.limits.end_fetch(session, now, keeps_turn=session.holder.linger_until is not None)
 
+    @property
+    def is_simply_waiting(self) -> bool:
+        """Tell whether no option, limit, replay or suspect has a say in the group's next delivery."""
+        return self._state.permits_short_way and self.limits.is_off and self.search.is_idle
+
+    def next_tail(self, session: Session, visible: int, now: float) -> Fetched | None:
+        """Return a member's next delivery by the short way, or None if ``next`` has to search for it."""
+        state, holder = self._state, session.holder
+        if not (self.is_simply_waiting and holder.is_simply_waiting(is_owner=state.owned)):
+            return None
+        flows = self.flows_of(holder)
+        if len(flows) != 1 or not (flow := flows[0]).is_simply_waiting or session in self.owed:
+            return None
+        allowed = self._allowance(session, now)
+        if not allowed or (tail := state.context.tails.at(flow.key, flow.cursor, visible)) is None:
+            return None
+        if (fetched := tail_delivery(Handout(self, holder, now, allowed), flow, tail)) is None:
+            return None
+        state.partitions.rest()
+        return self._end_fetch(session, fetched, now)
+
     def _allowance(self, session: Session, now: float) -> int:
         """Return how many records a member may be sent now."""
         wanted = session.holder.credits
@@ -212,8 +235,12 @@ class Sending:
             self._state.partitions.rest()
             if self._flow_events:
                 self._take_flow_events(reader, now)
-        if fetched is not None and holder.is_stalled:
-            self.yielding.note_delivery(holder, fetched.flows, now)
+        return self._end_fetch(session, fetched, now)
+
+    def _end_fetch(self, session: Session, fetched: Fetched | None, now: float) -> Fetched | None:
+        """Count what a fetch has found, and end the member's turn. Return what may be sent now."""
+        if fetched is not None and session.holder.is_stalled:
+            self.yielding.note_delivery(session.holder, fetched.flows, now)
         self.limits.sent(session, fetched)
         self._end_turn(session, fetched)
         if session.let_go and fetched is not None:

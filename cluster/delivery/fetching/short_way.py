@@ -1,0 +1,52 @@
+"""Leases a new batch without a search, if the search could choose nothing else: the *short way*.
+
+A group, a partition and a member each say whether they are simply waiting: see ``is_simply_waiting`` in
+``Sending``, ``Flow`` and ``Holder``. In every other case, the caller goes on to ``scheduler.next_delivery``.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from holdfast.cluster.delivery.fetching.fetched import Fetched, Picked
+from holdfast.cluster.delivery.fetching.handout import Handout
+from holdfast.cluster.delivery.log.tails import Tail
+from holdfast.cluster.delivery.partition.flow import Flow
+from holdfast.cluster.delivery.partition.run_flow import RunFlow
+from holdfast.cluster.group_definition import Definition
+
+#: A group that sets any other option always searches, so a new option is safe until it is listed here.
+PERMITTED_OPTIONS = (
+    *("topics", "patterns", "exclude", "ordering"),
+    *("start_latest", "start_us", "start_basis", "start_cut"),
+    *("max_attempts", "initial_ms", "max_ms", "multiplier_milli", "jitter_permille", "dead_letter_topic"),
+    *("ack_timeout_ms", "max_unacked", "max_retrying"),
+)
+_PLAIN = Definition()
+_DEFAULTS = {name: getattr(_PLAIN, name) for name in PERMITTED_OPTIONS}
+
+
+def permits_short_way(definition: Definition) -> bool:
+    """Tell whether a group sets only permitted options."""
+    return replace(definition, **_DEFAULTS) == _PLAIN
+
+
+def tail_delivery(handout: Handout, flow: Flow, tail: Tail) -> Fetched | None:
+    """Lease all of a flow's tail as one delivery, or lease nothing and return None."""
+    holder, stored = handout.holder, tail.stored
+    # Retention has removed unsettled records, and the search reports that.
+    is_trimmed = tail.start_offset > flow.window.floor
+    if is_trimmed or stored.records > min(handout.allowance, flow.room):
+        return None
+    holder.share.measure(holder.in_flight, handout.now)
+    if not flow.lease_tail(tail, holder, handout.lease):
+        return None
+    if isinstance(flow, RunFlow):
+        handout.fetched.add_whole(flow, [stored])
+    else:
+        offsets = list(range(stored.first, stored.last + 1))
+        handout.fetched.add_sparse(Picked(flow, offsets, stored.row.append_time_us, [], [], stored.data))
+    handout.spend(stored.records)
+    flow.at_end = True
+    holder.turn = 1  # The search also begins behind the flow that it has served last.
+    return handout.close()
