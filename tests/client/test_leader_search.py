@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -11,11 +12,13 @@ from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.services import ClientProcess, Front
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.broker_search import BrokerSearch
+from holdfast.client.transport.connection import Connection
+from holdfast.client.transport.effects import Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import rpc_failure
 from holdfast.cluster.state.machine import StateMachine
-from holdfast.errors import DeadlineExceededError, UnavailableError
-from holdfast.v1.cluster_pb2 import ClusterStatus
+from holdfast.errors import DeadlineExceededError, NoLeaderError, UnavailableError
+from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus
 from holdfast.v1.methods import Cluster
 
 OUTAGE_S = 10.0
@@ -149,3 +152,93 @@ def test_a_follower_stands_in_sooner_for_a_new_leader_that_cannot_be_reached(kno
     assert sim.run_until(task.done, 6.0)
     front.close()
     assert task.result() == (follower, pytest.approx(seconds, abs=0.05))
+
+
+class Brokers:
+    """Answers the status calls of one connection, which knows the brokers a:1, b:1 and c:1."""
+
+    def __init__(self):
+        self.down, self.leader, self.asked = set(), "", []
+        self._election = asyncio.Event()
+        self.connection = Connection("a:1,b:1,c:1", ClientOptions(), Effects(jitter=lambda: 1.0))
+        for address in ("a:1", "b:1", "c:1"):
+            self.discover(address)
+
+    def discover(self, address):
+        async def unary(_, request, timeout):
+            self.asked.append(address)
+            if address in self.down:
+                raise rpc_failure("connection refused")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(request.wait_ms / 1000):
+                    await self._election.wait()
+            return ClusterStatus(term=2, role=ROLE_LEADER) if address == self.leader else ClusterStatus()
+
+        self.connection._endpoint(address).unary = unary
+
+    def elect(self, address):
+        self.leader = address
+        self._election.set()
+
+    def watch(self):
+        return asyncio.create_task(self.connection.newer.watch(1, "a:1", lambda: -1.0))
+
+
+def play(story):
+    """Run a story with its own brokers, in virtual time."""
+    sim = SimCluster(1, seed=1, machine=StateMachine)
+    front = Front(sim)
+
+    async def main():
+        brokers = Brokers()
+        await story(brokers)
+        await brokers.connection.close()
+
+    task = front.process("c").loop.create_task(main())
+    assert sim.run_until(task.done, 100.0)
+    front.close()
+    task.result()
+
+
+def test_an_idle_stream_wakes_only_to_renew_its_status_calls_and_leaves_no_gap():
+    async def story(brokers):
+        newer = brokers.connection.newer
+        newer.exists = AsyncMock(wraps=newer.exists)
+        watch = brokers.watch()
+        await asyncio.sleep(60.01)  # The first status calls have just ended.
+        assert newer.exists.call_count <= 3
+        brokers.elect("b:1")
+        await asyncio.sleep(0.01)
+        assert isinstance(watch.exception(), NoLeaderError)
+
+    play(story)
+
+
+def test_an_idle_stream_notices_the_election_of_a_broker_that_was_discovered_later():
+    async def story(brokers):
+        watch = brokers.watch()
+        await asyncio.sleep(2.5)
+        brokers.discover("d:1")
+        await asyncio.sleep(0.01)
+        assert "d:1" in brokers.asked
+        brokers.elect("d:1")
+        await asyncio.sleep(0.01)
+        assert isinstance(watch.exception(), NoLeaderError)
+
+    play(story)
+
+
+def test_an_idle_stream_keeps_asking_a_broker_that_is_down_but_only_once_a_second():
+    async def story(brokers):
+        brokers.down = {"b:1"}
+        watch = brokers.watch()
+        await asyncio.sleep(5.0)
+        assert brokers.asked.count("b:1") == 5
+        brokers.down, brokers.leader = set(), "b:1"
+        await asyncio.sleep(1.1)
+        assert brokers.asked.count("b:1") == 6
+        brokers.elect("b:1")
+        await asyncio.sleep(0.01)
+        assert isinstance(watch.exception(), NoLeaderError)
+
+    play(story)

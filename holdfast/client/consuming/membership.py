@@ -143,7 +143,8 @@ class Membership:
 
     def _check_readers(self, now: float) -> None:
         records = self._core.records
-        working = not records.settled_before and records.open > records.unbegun
+        # Each member runs this every second, so an idle one skips `unbegun`, which visits all partitions.
+        working = records.open > 0 and not records.settled_before and records.open > records.unbegun
         is_active = self._unread_leave is None and self._core.phase is Phase.ACTIVE
         if is_active and self.readers.are_gone(now, working=working):
             logger.warning(

@@ -662,6 +662,7 @@ class Connection:
             self._breakers[endpoint] = CircuitBreaker(
                 self._options.breaker_failures, _loop_time, self.effects.jitter
             )
+            self.newer.elections.wake()
         return endpoint
 
     # -- the history -----------------------------------------------------------------

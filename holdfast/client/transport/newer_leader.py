@@ -22,8 +22,6 @@ _PROBE_SECONDS = 0.5
 _WATCH_SECONDS = 60.0
 #: A call or a stream watches for an election once its broker has been silent for this long.
 _SILENCE_SECONDS = 0.2
-#: A status call that has ended without an election is made again within this time.
-_RENEWAL_SECONDS = 1.0
 #: A timer may fire this much too early, because uvloop rounds to milliseconds.
 _TIMER_SECONDS = 0.002
 
@@ -56,8 +54,7 @@ class NewerLeader:
         """Tell whether a broker, other than the one at ``besides``, leads in a term after ``than``."""
         if not besides:
             return await self._looks.shared(than)
-        others = (endpoint for endpoint in self._endpoints() if endpoint.address != besides)
-        return await self.elections.elected(others, than)
+        return await self.elections.elected(self._others(besides), than)
 
     async def leader_answers(self, term: int) -> bool:
         """Tell whether the client reaches the known leader of this term directly."""
@@ -81,7 +78,7 @@ class NewerLeader:
             elif await self.exists(than, besides):
                 raise self._replaced()
             else:
-                await self.elections.wait(_RENEWAL_SECONDS)
+                await self.elections.wait(self._others(besides), than)
 
     async def unless_elected(self, call: Awaitable[_Response], than: int, besides: str) -> _Response:
         """Await a call to the broker at ``besides``, and cancel it when ``watch`` raises.
@@ -115,6 +112,9 @@ class NewerLeader:
         """End the shared looks. The owner cancels ``elections.calls`` together with its own tasks."""
         await self._looks.close()
         await self._checks.close()
+
+    def _others(self, besides: str) -> list[Endpoint]:
+        return [endpoint for endpoint in self._endpoints() if endpoint.address != besides]
 
     def _replaced(self) -> NoLeaderError:
         # The retry needs no pause, because the election is over. It goes to the winner, because the next
