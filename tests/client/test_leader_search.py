@@ -242,3 +242,59 @@ def test_an_idle_stream_keeps_asking_a_broker_that_is_down_but_only_once_a_secon
         assert isinstance(watch.exception(), NoLeaderError)
 
     play(story)
+
+
+async def keep_searching(connection):
+    while True:
+        with suppress(NoLeaderError):
+            return await connection.leader(10.0)
+
+
+@pytest.mark.parametrize("callers", [1, 10])
+def test_a_client_asks_each_broker_about_once_a_second_while_all_are_down(callers):
+    async def story(brokers):
+        brokers.down = {"a:1", "b:1", "c:1"}
+        searches = asyncio.gather(*[keep_searching(brokers.connection) for _ in range(callers)])
+        await asyncio.sleep(4.0)
+        brokers.asked.clear()
+        await asyncio.sleep(30.0)
+        assert 30 <= brokers.asked.count("a:1") <= 34
+        brokers.down.clear()
+        brokers.elect("b:1")
+        await asyncio.sleep(1.01)
+        assert {found.address for found in searches.result()} == {"b:1"}
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("down", "seconds"), [("a:1 b:1 c:1", 2.0), ("a:1 b:1 c:1", 2.5), ("a:1 b:1", 8.0), ("a:1 b:1", 8.5)]
+)
+def test_the_end_of_a_short_or_partial_outage_is_noticed_soon(down, seconds):
+    async def story(brokers):
+        brokers.down = set(down.split())
+        search = asyncio.create_task(keep_searching(brokers.connection))
+        await asyncio.sleep(seconds)
+        brokers.down.clear()
+        brokers.elect("b:1")
+        await asyncio.sleep(0.26)
+        assert search.result().address == "b:1"
+
+    play(story)
+
+
+def test_the_first_answer_after_a_long_outage_has_all_brokers_asked_again():
+    async def story(brokers):
+        brokers.down = {"a:1", "b:1", "c:1"}
+        search = asyncio.create_task(keep_searching(brokers.connection))
+        await asyncio.sleep(5.0)
+        brokers.asked.clear()
+        while not brokers.asked:
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(0.3)  # All three polls now rest.
+        brokers.down.clear()
+        brokers.elect("b:1")
+        brokers.discover("d:1")  # The next caller asks this broker at once.
+        assert await brokers.connection.leader(0.01) is await search
+
+    play(story)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 
 import grpc
@@ -38,6 +39,10 @@ _UNREACHED_SECONDS = 0.4
 #: ``_PAUSE_SHARE`` of the time searched so far, within these bounds, so it soon notices a short outage's end.
 _PAUSE_SECONDS = (0.02, 0.25)
 _PAUSE_SHARE = 0.25
+#: If no broker at all has answered for ``_LONG_OUTAGE_SECONDS``, a running client adds ``_REST_SECONDS`` to
+#: each pause. Otherwise a machine with many clients would spend its processors on failing calls.
+_LONG_OUTAGE_SECONDS = 3.0
+_REST_SECONDS = 0.75
 
 Condition = Callable[[ClusterStatus], bool]
 
@@ -51,6 +56,10 @@ class BrokerSearch:
         belongs: tells whether the broker that gave a status belongs to the client's cluster.
         starts: the client is starting, so it reports TLS errors instead of waiting for new certificates.
         term: the newest term that the client knew before the search, if it looks for a leader.
+        outage_began: that attribute of the previous search, because an outage may outlast many searches.
+
+    Attributes:
+        outage_began: the event loop's time since which all status calls have failed, or None.
     """
 
     def __init__(
@@ -64,7 +73,10 @@ class BrokerSearch:
         belongs: Callable[[Endpoint, ClusterStatus], bool] = lambda *_: True,
         starts: bool = False,
         term: int | None = None,
+        outage_began: float | None = None,
     ) -> None:
+        self.outage_began = outage_began
+        self._outage_ended = asyncio.Event()
         self._term = term
         self._belongs = belongs
         self._wanted = wanted
@@ -162,8 +174,19 @@ class BrokerSearch:
                     request = GetStatusRequest()
             pause = min(pause, most_pause) * (0.5 + self._jitter() / 2)
             await asyncio.sleep(asked + pause - self._loop.time() if request.wait_ms else pause)
+            await self._rest_in_long_outage()
+
+    async def _rest_in_long_outage(self) -> None:
+        """Prolong a pause, but only until any broker answers, because an election may follow at once."""
+        began = self.outage_began
+        if began is not None and self._loop.time() - began >= _LONG_OUTAGE_SECONDS and not self._starts:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_REST_SECONDS):
+                    await self._outage_ended.wait()
 
     def _answered(self, endpoint: Endpoint, status: ClusterStatus) -> None:
+        self.outage_began = None
+        self._outage_ended.set()
         self._refusals.pop(endpoint, None)
         self.ask(self._learn(status))
         now = self._loop.time()
@@ -184,6 +207,9 @@ class BrokerSearch:
         return _UNREACHED_SECONDS if is_new and is_unreached else _WAIT_SECONDS
 
     def _failed(self, endpoint: Endpoint, error: HoldfastError) -> None:
+        if self.outage_began is None and not self.over:
+            self.outage_began = self._loop.time()
+            self._outage_ended.clear()
         self._last_failure = error.message
         self._fallbacks.pop(endpoint, None)
         if isinstance(error, UnauthenticatedError | PermissionDeniedError):

@@ -543,6 +543,7 @@ class Connection:
                 fallback=self._knows_leader,
                 belongs=self.belongs,
                 term=self.term,
+                outage_began=None if search is None else search.outage_began,
             )
         search.ask(endpoints)
         return search
