@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache
 
 from msgspec.structs import replace
 
 from holdfast.cluster.configuration import applied_configuration
 from holdfast.cluster.group_definition import Definition
-from holdfast.cluster.state.group_view import definition_of, stored
+from holdfast.cluster.state.group_view import definition_in, stored
 from holdfast.common.group_position import GroupPosition
 from holdfast.storage import groups, partitions, topics
 from holdfast.storage.groups import GroupRow
@@ -92,14 +91,10 @@ def indexed_start(
     return min(max(found, state.start_offset), state.next_offset)
 
 
-@lru_cache(maxsize=4_096)
 def reading_rules(stored_definition: bytes) -> tuple[Definition | None, bool]:
-    """Return a group's explicit definition or None, and whether it reads new topics from their start.
-
-    Metrics ask for the lag of many groups again and again, whose definitions hardly ever change.
-    """
-    row = GroupRow(definition=stored_definition)
-    about, definition = stored(row), definition_of(row)
+    """Return a group's explicit definition or None, and whether it reads new topics from their start."""
+    about = stored(GroupRow(definition=stored_definition))
+    definition = definition_in(about)
     if about.implicit or definition is None:
         return None, bool(about.topics_seen)
     return with_fixed_start(definition, about.created_after), bool(about.topics_seen)

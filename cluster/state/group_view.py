@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 from google.protobuf.message import DecodeError
 
 from holdfast.cluster import group_definition
@@ -12,7 +14,7 @@ from holdfast.storage.damage import inconsistent
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
-from holdfast.v1 import groups_pb2, log_pb2
+from holdfast.v1 import bus_pb2, groups_pb2, log_pb2
 
 
 def group_message(
@@ -75,8 +77,21 @@ def definition_of(row: GroupRow) -> Definition | None:
     Raises:
         StorageError: the row does not parse.
     """
-    about = stored(row)
-    return group_definition.check(about.definition) if about.HasField("definition") else None
+    return definition_in(stored(row))
+
+
+def definition_in(about: log_pb2.GroupRow) -> Definition | None:
+    """Return the definition in a parsed row, or None if the group was never defined."""
+    return _checked(about.definition.SerializeToString()) if about.HasField("definition") else None
+
+
+@lru_cache(maxsize=4_096)
+def _checked(definition: bytes) -> Definition:
+    """Check a definition once, because each settle and each reading of a lag needs it.
+
+    The key is not the whole row, whose counters and times would add an entry for each redelivery.
+    """
+    return group_definition.check(bus_pb2.GroupDefinition.FromString(definition))
 
 
 def unknown_group(name: str) -> UnknownGroupError:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from functools import lru_cache
 
 from msgspec.structs import replace
 
@@ -51,7 +50,7 @@ def settle(
         StorageError: the store failed.
     """
     check_size(op.flows, context.limits)
-    definition = _definition(find_group(context, op.group).definition)
+    definition = definition_of(find_group(context, op.group)) or Definition()
     if op.dead:
         check_not_erased(context, op)
     dead = _check_dead(context, op, definition, blob_start, blob_length)
@@ -297,12 +296,6 @@ def _check_destination(context: EntryContext, append: log_pb2.AppendOp, definiti
         raise InvalidArgumentError(
             "dead letters have neither a producer nor idempotency keys", metadata={"field": "dead"}
         )
-
-
-@lru_cache(maxsize=1024)
-def _definition(stored: bytes) -> Definition:
-    """Parse a stored definition. Return the defaults for a group that was never defined."""
-    return definition_of(GroupRow(definition=stored)) or Definition()
 
 
 def _stale(why: str) -> StaleGroupError:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import lru_cache
 from itertools import chain, islice
 
 from holdfast.cluster.delivery.group.live_group import LiveGroup
@@ -18,7 +17,6 @@ from holdfast.cluster.state.group_view import stored
 from holdfast.errors import UnknownGroupError
 from holdfast.rpc.telemetry.gauges import DeadLetters, GroupLag, GroupMembers, GroupsMoment
 from holdfast.storage import group_members, groups, topics
-from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader, Store, Table
 
 #: These limits on the series of one metric, and on the groups and partitions read, keep a scrape short.
@@ -177,7 +175,7 @@ class LagGauges:
             self._dead_of = {name: topic for name, topic in self._dead_of.items() if name in known}
         for name, _ in zip(self._definitions.turn(names), range(_DEFINITIONS), strict=False):
             row = groups.read(reader, name)
-            topic = "" if row is None else _dead_letter_topic(row.definition)
+            topic = "" if row is None else stored(row).definition.dead_letter_topic
             if topic:
                 self._dead_of[name] = topic
             else:
@@ -234,11 +232,6 @@ def _shown(group: str, lag: FlowLag, assessed: Assessment, now_us: int) -> Group
     return GroupLag(
         group, lag.topic, lag.key[1], lag.records, behind / 1e6, *counts, assessed.overdue_seconds
     )
-
-
-@lru_cache(maxsize=4_096)
-def _dead_letter_topic(definition: bytes) -> str:
-    return stored(GroupRow(definition=definition)).definition.dead_letter_topic
 
 
 def _members(reader: Reader) -> dict[str, int]:
