@@ -21,7 +21,7 @@ SECURE_SAMPLE := tests/broker/e2e/test_lifecycle.py tests/erasure/e2e/test_erase
   tests/replay/e2e/test_replay.py tests/client/e2e/test_client.py tests/transactions/e2e/test_transact.py
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all venv docs screenshots demo sim sim-sabotages drill drills test test-quick test-medium test-slow test-slow-real test-slow-virtual test-secure release-check programs release-programs durations check lint lint-quietly types types-macos types-windows format generate proto bench compose-test kubernetes-test soak clean
+.PHONY: help help-all venv docs screenshots demo sim sim-sabotages drill drills test test-quick test-medium test-slow test-slow-real test-slow-virtual test-secure test-last-release release-check programs release-programs durations check lint lint-quietly types types-macos types-windows format generate proto bench compose-test kubernetes-test soak clean
 
 LIST = @awk -F ':.* $(1) ' '/^[a-z-]+:.* $(1) /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
@@ -103,6 +103,13 @@ test-slow-virtual: $(COMPLETE) ### the other slow tests, and the quick propertie
 release-check: $(COMPLETE) release-programs ### the long tests, which CI only samples, and all properties, with new random inputs: [SEED=s]
 	$(SEEDED) $(PYTEST) -m "(release or hypothesis) and not alone" --strict-skips --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
 	$(BIN)/python -m pytest -n 0 -m alone --strict-skips $(PYTEST_ARGS) $(UNLESS_EMPTY)
+	$(if $(PYTEST_ARGS),,$(LAST_RELEASE_TESTS))
+
+# The inputs are fixed, so that a failure comes from a change of the product.
+LAST_RELEASE_TESTS = HOLDFAST_SIM_SEED= $(BIN)/python -m tests.last_release -n $(JOBS)
+
+test-last-release: $(COMPLETE) release-programs ### the last release's examples and public tests, against this checkout
+	$(LAST_RELEASE_TESTS) $(PYTEST_ARGS)
 
 durations: $(READY) ### record each test file's time in the last whole `make test` and `make test-slow`
 	$(BIN)/python -m tests.support.durations $(DURATIONS)/test-slow-*.json $(DURATIONS)/test-quick.json

@@ -47,6 +47,11 @@ def test_the_release_check_fetches_its_programs_and_refuses_skips():
     assert ["--strict-skips" in run for run in runs] == [True, True]
 
 
+def test_the_whole_release_check_runs_the_tests_of_the_last_release():
+    assert "-m tests.last_release" in plan("release-check")
+    assert "-m tests.last_release" not in plan("release-check", "PYTEST_ARGS=tests/chaos")
+
+
 @pytest.mark.parametrize(
     ("cores", "cgroup", "used"),
     [

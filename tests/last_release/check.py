@@ -1,0 +1,65 @@
+"""Runs a release's public tests against this checkout's product, and judges their outcomes."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+import pytest
+
+from tests.last_release import plugin
+from tests.last_release.accepted import Accepted
+from tests.last_release.selection import public_tests
+
+ROOT = Path(__file__).resolve().parents[2]
+_PRODUCT = ("holdfast", "chaos", "cluster", "rpc", "storage")
+_PLUGIN = "last_release_plugin"
+_FINISHED = (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.NO_TESTS_COLLECTED)
+
+#: Maps a test's ID to "passed", "skipped" or "failed", and to the message.
+Outcomes = Mapping[str, Sequence[str]]
+
+
+def run(release: Path, tree: Path, arguments: Sequence[str]) -> Outcomes:
+    """Copy a release to the new folder ``tree``, with today's product instead of its own, and run pytest."""
+    shutil.copytree(release, tree, ignore=lambda at, _: _PRODUCT if Path(at) == release else ["__pycache__"])
+    for name in _PRODUCT:
+        (tree / name).symlink_to(ROOT / name)
+    # The programs that tests start in other folders import the installed Holdfast.
+    for folder in (tree, tree / "tests"):
+        _require_todays_product(folder)
+    shutil.copy(plugin.__file__, tree / f"{_PLUGIN}.py")
+    (tree / plugin.CHOSEN_FILE).write_text(json.dumps(public_tests(release)))
+    command = [sys.executable, "-m", "pytest", "-p", _PLUGIN, "--continue-on-collection-errors", *arguments]
+    if (status := subprocess.call(command, cwd=tree)) not in _FINISHED:
+        sys.exit(f"The release's tests did not finish: pytest exited with {status}.")
+    return json.loads((tree / plugin.OUTCOMES_FILE).read_text())
+
+
+def _require_todays_product(folder: Path) -> None:
+    command = [sys.executable, "-c", "import holdfast; print(holdfast.__path__[0])"]
+    found = Path(subprocess.check_output(command, cwd=folder, text=True).strip()).resolve()
+    if found != ROOT / "holdfast":
+        sys.exit(f"The tests would import {found}. Use this checkout's .venv, and unset PYTHONPATH.")
+
+
+def problems(outcomes: Outcomes, accepted: Mapping[str, Accepted], *, is_whole: bool) -> Iterator[str]:
+    """Yield a line for each failure that is not accepted, and for each entry that accepts no failure."""
+    for test, (outcome, message) in outcomes.items():
+        entry = accepted.get(test)
+        if entry is None:
+            if outcome == "failed":
+                yield f"NEW FAILURE {test}: fix the product, or give the reason in accepted.py"
+        elif outcome == "passed":
+            yield f"NO LONGER FAILS {test}: remove its entry from accepted.py"
+        elif entry.message not in message:
+            yield f"FAILS DIFFERENTLY {test}: its message lacks {entry.message!r}"
+    if is_whole:
+        for test in sorted(accepted.keys() - outcomes.keys()):
+            yield f"NOT RUN {test}: remove its entry from accepted.py"
+    if not outcomes:
+        yield "NO TEST RAN: name tests of the release that selection.py chooses"

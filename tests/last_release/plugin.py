@@ -1,0 +1,60 @@
+"""Runs inside pytest in a release's tree: keeps the chosen tests, and records their outcomes.
+
+The package ``tests`` is the release's there, so this file is copied into the tree and imports nothing of it.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+CHOSEN_FILE, OUTCOMES_FILE = "chosen-tests.json", "outcomes.json"
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(_Choice(config.rootpath))
+    if not hasattr(config, "workerinput"):
+        config.pluginmanager.register(_Recorder(config.rootpath / OUTCOMES_FILE))
+
+
+class _Choice:
+    """Leaves out the files and the tests that were not chosen."""
+
+    def __init__(self, tree: Path) -> None:
+        chosen = json.loads((tree / CHOSEN_FILE).read_text())
+        self._names = {tree / file: names for file, names in chosen.items()}
+        self._paths = {path for file in self._names for path in (file, *file.parents)}
+
+    def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
+        # With False, pytest would no longer ask the other plugins.
+        return collection_path not in self._paths or None
+
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        items[:] = [it for it in items if re.split(r"::|\[", it.nodeid)[1] in self._names.get(it.path, ())]
+
+
+class _Recorder:
+    """Saves the outcome of each test with its message. A failure in any phase is the test's outcome."""
+
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._outcomes: dict[str, tuple[str, str]] = {}
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
+        if report.failed:
+            crash = getattr(report.longrepr, "reprcrash", None)
+            self._outcomes[report.nodeid] = "failed", crash.message if crash else report.longreprtext
+        elif isinstance(report.longrepr, tuple):
+            self._outcomes.setdefault(
+                report.nodeid, ("skipped", report.longrepr[2].removeprefix("Skipped: "))
+            )
+        elif report.when == "call":
+            self._outcomes.setdefault(report.nodeid, ("passed", ""))
+
+    pytest_collectreport = pytest_runtest_logreport
+
+    def pytest_sessionfinish(self) -> None:
+        self._file.write_text(json.dumps(self._outcomes))

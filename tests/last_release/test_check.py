@@ -1,0 +1,125 @@
+"""The check chooses a release's public tests, gives them today's product, and judges each failure."""
+
+import re
+from textwrap import dedent
+
+import pytest
+
+from holdfast.chaos import released
+from tests.last_release import check
+from tests.last_release.accepted import ACCEPTED, Accepted
+from tests.last_release.selection import public_tests
+
+FILE = "tests/topics/test_old.py"
+INTERNAL = "from holdfast.storage import groups"
+
+
+@pytest.fixture
+def release(tmp_path):
+    """Return a function that writes a small release with these further files."""
+
+    def write(files):
+        usual = {"pytest.ini": "[pytest]", "holdfast/__init__.py": "", "holdfast/storage/__init__.py": ""}
+        for name, text in (usual | files).items():
+            (path := tmp_path / "old" / name).parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(dedent(text))
+        return tmp_path / "old"
+
+    return write
+
+
+@pytest.mark.parametrize(
+    ("line", "others", "is_chosen"),
+    [
+        ("from holdfast import connect", {}, True),
+        ("from holdfast.testing import TestBus", {}, True),
+        ("from holdfast.chaos.processes import LocalCluster", {}, True),
+        ("from . import kit", {"tests/topics/kit.py": "import holdfast; from . import kit"}, True),
+        (f'{INTERNAL}; ROOT / "examples"', {}, True),
+        (INTERNAL, {}, False),
+        ("from holdfast import storage", {}, False),
+        ("import holdfast.storage", {}, False),
+        (f"run({INTERNAL!r})", {}, False),
+        ("from .kit import make", {"tests/topics/kit.py": INTERNAL}, False),
+        ("pass", {"tests/topics/conftest.py": INTERNAL}, False),
+        ("bus._connection.close()", {}, False),
+        ('monkeypatch.setattr("holdfast.storage.LIMIT", 1)', {}, False),
+        ('run(["git", "log"])', {}, False),
+    ],
+)
+def test_a_test_is_chosen_by_what_it_uses(release, line, others, is_chosen):
+    tree = release({FILE: f"def test_it(): {line}"} | others)
+    assert public_tests(tree) == ({FILE: ["test_it"]} if is_chosen else {})
+
+
+def test_old_tests_and_their_programs_get_todays_product(release, tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    source = f"""
+        import os, subprocess, sys, pytest, holdfast
+
+        def test_product(tmp_path):
+            command = [sys.executable, "-c", "import holdfast; print(holdfast.__file__, end='')"]
+            of_programs = [subprocess.check_output(command, cwd=at) for at in (".", tmp_path)]
+            for file in holdfast.__file__, *of_programs:
+                assert os.path.samefile(file, {str(check.ROOT / "holdfast/__init__.py")!r})
+
+        def test_broken(): raise ValueError("changed")
+        def test_broken_end(request): request.addfinalizer(test_broken)
+        def test_skipped(): pytest.skip("no server")
+        def test_private(): holdfast._gone
+    """
+    gone = "tests/topics/test_gone.py"
+    files = {
+        FILE: source,
+        gone: "from holdfast import gone\ndef test_it(): pass",
+        "tests/topics/test_internal.py": "import holdfast.storage.gone\ndef test_it(): pass",
+    }
+    outcomes = check.run(release(files), tmp_path / "tree", [])
+    outcome, message = outcomes.pop(gone)
+    assert outcome == "failed"
+    assert "cannot import name 'gone'" in message
+    assert outcomes == {
+        f"{FILE}::test_product": ["passed", ""],
+        f"{FILE}::test_broken": ["failed", "ValueError: changed"],
+        f"{FILE}::test_broken_end": ["failed", "ValueError: changed"],
+        f"{FILE}::test_skipped": ["skipped", "no server"],
+    }
+
+
+def test_the_check_refuses_another_product(release, tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(old := release({FILE: ""})))
+    with pytest.raises(SystemExit, match=r"would import .*old.holdfast"):
+        check.run(old, tmp_path / "tree", [])
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "is_whole", "verdicts"),
+    [
+        ({"known": ("failed", "no 'old words'"), "other": ("passed", "")}, True, []),
+        ({"other": ("failed", "old words")}, False, ["NEW FAILURE other"]),
+        ({"known": ("passed", "")}, False, ["NO LONGER FAILS known"]),
+        ({"known": ("failed", "a record is lost")}, False, ["FAILS DIFFERENTLY known"]),
+        ({"other": ("passed", "")}, False, []),
+        ({"other": ("passed", "")}, True, ["NOT RUN known"]),
+        ({}, False, ["NO TEST RAN"]),
+    ],
+)
+def test_only_the_listed_failures_are_accepted(outcomes, is_whole, verdicts):
+    found = check.problems(outcomes, {"known": Accepted("wording", "why", "old words")}, is_whole=is_whole)
+    assert [line.partition(":")[0] for line in found] == verdicts
+
+
+def test_the_changelog_names_each_accepted_correction():
+    changelog = (check.ROOT / "CHANGELOG.md").read_text()
+    before = (released.source(released.LAST_RELEASE) / "CHANGELOG.md").read_text()
+    for entry in ACCEPTED.values():
+        if entry.kind == "correction":
+            assert changelog.count(entry.reason) > before.count(entry.reason), entry.reason
+
+
+@pytest.mark.release
+def test_the_chosen_files_name_each_example_of_the_last_release():
+    tree = released.source(released.LAST_RELEASE)
+    sources = [(tree / file).read_text() for file in public_tests(tree)]
+    words = {word for source in sources if '"examples' in source for word in re.findall(r"\w+", source)}
+    assert {each.stem for each in (tree / "examples").glob("[a-z]*")} - words == set()
