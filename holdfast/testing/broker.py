@@ -192,11 +192,11 @@ class LocalBroker:
         self.store.commit()
         live = self.live
         live.visible(self._index)
-        live.touch(sorted(applied.touched))
         if applied.topics_changed:
             live.topics_changed(self._index)
         if applied.groups_changed:
             live.changed(applied.groups_changed, self._index)
+        live.touch(sorted(applied.touched))
         if self.on_applied is not None:
             self.on_applied(applied)
         return applied.results[0]

@@ -6,6 +6,7 @@ import asyncio
 import math
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from holdfast.client.consuming.link import Link
@@ -17,6 +18,7 @@ from holdfast.client.handlers.runner import Runner
 from holdfast.client.handlers.scheduling.job import Call, NotBegun
 from holdfast.client.model.events import Disconnected
 from holdfast.client.model.types import Record
+from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.errors import HoldfastError
@@ -36,6 +38,7 @@ class LocalLink(Link):
     def __init__(self, broker: LocalBroker, *given: Any, **named: Any) -> None:
         super().__init__(*given, **named, timeout=math.inf)
         self._broker = broker
+        self._handed: bus_pb2.SubscribeResponse | None = None
         self._stream_here: Session | None = None
         #: The group may have messages for this member.
         self._notified = False
@@ -122,6 +125,7 @@ class LocalLink(Link):
         start = self.core.greeting(self.loop.time()).start
         hello = check_start(start, max_credits=self._broker.settings.max_credits)
         self._stream_here = self._broker.live.join(hello, self._notify)
+        self._stream_here.stream = self
 
     def _send_requests(self, session: Session) -> bool:
         if not self.core.is_assigned or session.ended is not None:
@@ -148,6 +152,10 @@ class LocalLink(Link):
             return False
         live, some = self._broker.live, False
         self._notified = False
+        handed, self._handed = self._handed, None
+        if handed is not None and session.unwritten is not None and session.ended is None:
+            session.unwritten, some = None, True
+            self.receive(handed)
         while (message := live.next_message(session)) is not None:
             some = True
             self.receive(message)
@@ -155,14 +163,26 @@ class LocalLink(Link):
             raise session.ended
         if (session.accepts_records and session.holder.takes) or live.owes(session):
             with self._broker.store.read() as reader:
-                batch = live.fetch_tail(session, self._broker.index) or live.fetch(reader, session, _ROOM)
+                batch = live.fetch(reader, session, _ROOM)
             if batch is not None:
                 some = True
                 self._notified = True  # The group may have more records.
                 if batch.records:
-                    raw = fetched_response(batch, bus_pb2.Delivery(), lambda key: live.alias_of(session, key))
-                    self.receive(bus_pb2.SubscribeResponse.FromString(raw))
+                    self.receive(self._encode(session, batch))
         return some
+
+    def is_simply_waiting(self) -> bool:
+        """Tell whether the member has taken all its messages; see ``WaitingStream``."""
+        return not self._notified
+
+    def hand(self, fetched: Fetched) -> None:
+        """Keep a delivery for the next turn."""
+        assert self._stream_here is not None, "only a member with a session is handed records"
+        self._handed, self._notified = self._encode(self._stream_here, fetched), True
+
+    def _encode(self, session: Session, fetched: Fetched) -> bus_pb2.SubscribeResponse:
+        raw = fetched_response(fetched, bus_pb2.Delivery(), partial(self._broker.live.alias_of, session))
+        return bus_pb2.SubscribeResponse.FromString(raw)
 
     def _broken(self, error: HoldfastError) -> None:
         self._hang_up()

@@ -294,10 +294,6 @@ class _LocalHost:
         self.ended: HoldfastError | None = None
         self.transfers, self.store_leases, self.dismiss_receivers = 0, None, None
 
-    @property
-    def visible_index(self) -> int:
-        return self._broker.index
-
     def look(self, *_: object) -> None:
         pass
 

@@ -41,13 +41,17 @@ class MemberAccess:
         if (held := HELD.get()) is not None:
             held.again = self._needs  # The group may be redefined while the call lasts.
 
+    def covers(self, definition: Definition) -> bool:
+        """Tell whether the member may be sent records of this definition without another ``check``."""
+        return definition is self._checked or not self._policy.required
+
     def check(self, definition: Definition) -> None:
         """Check the grants again if the group has another definition now. Call this before each fetch.
 
         Raises:
             PermissionDeniedError, UnauthenticatedError: the caller lacks a grant.
         """
-        if definition is self._checked or not self._policy.required:
+        if self.covers(definition):
             return
         for need in self._needs():
             if not self._policy.may(need) and (error := self._policy.refuse(need)):

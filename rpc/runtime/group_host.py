@@ -130,11 +130,6 @@ class GroupHost:
         """Return the id of the cluster's history; empty at the first feature level."""
         return self._bridge.progress.history
 
-    @property
-    def visible_index(self) -> int:
-        """Return the log index that readers see now."""
-        return self._bridge.progress.visible_index
-
     def end(self, error: HoldfastError) -> None:
         """End every stream and stop proposing, because leadership is lost or the broker stops."""
         self.ended = error

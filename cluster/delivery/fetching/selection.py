@@ -118,7 +118,7 @@ class Selection:
             packed = set(draft.fetched.flows)
             others, before = [flow for flow in failing if flow not in packed], holder.in_flight
             # A breaker's trial is a delivery's only record.
-            if draft.is_empty and share.asks_for_trial(holder.credits):
+            if draft.is_empty and draft.allowance > 0 and share.asks_for_trial(holder.credits):
                 self._lease_trial(others)
             if gives_way:
                 if draft.is_empty and not self._group.has_waiting_tenants:

@@ -1,14 +1,14 @@
 """Leases a new batch without a search, if the search could choose nothing else: the *short way*.
 
 A group, a partition and a member each say whether they are simply waiting: see ``is_simply_waiting`` in
-``Sending``, ``Flow`` and ``Holder``. In every other case, the caller goes on to ``scheduler.next_delivery``.
+``Sending``, ``Flow`` and ``Holder``. In every other case, a member is woken, and searches.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from holdfast.cluster.delivery.fetching.fetched import Fetched, Picked
+from holdfast.cluster.delivery.fetching.fetched import Fetched, cut
 from holdfast.cluster.delivery.fetching.handout import Handout
 from holdfast.cluster.delivery.log.tails import Tail
 from holdfast.cluster.delivery.partition.flow import Flow
@@ -44,9 +44,7 @@ def tail_delivery(handout: Handout, flow: Flow, tail: Tail) -> Fetched | None:
     if isinstance(flow, RunFlow):
         handout.fetched.add_whole(flow, [stored])
     else:
-        offsets = list(range(stored.first, stored.last + 1))
-        handout.fetched.add_sparse(Picked(flow, offsets, stored.row.append_time_us, [], [], stored.data))
+        handout.fetched.add_sparse(cut(flow, [(stored.first, tail.columns)]))
     handout.spend(stored.records)
-    flow.at_end = True
     holder.turn = 1  # The search also begins behind the flow that it has served last.
     return handout.close()

@@ -40,29 +40,23 @@ class Tail:
         return self._columns
 
 
-class Tails:
-    """Remembers the tail that was read last. One is enough, because an append wakes its groups in a row."""
+class TailReader:
+    """Reads one partition's tail on demand. Discard it after one report: the next may erase that tail."""
 
-    def __init__(self, read: Callable[[], AbstractContextManager[Reader]]) -> None:
+    def __init__(self, read: Callable[[], AbstractContextManager[Reader]], key: PartitionKey) -> None:
+        self.key = key
         self._read = read
-        self._place: tuple[PartitionKey, int, int] | None = None
-        self._tail: Tail | None = None
+        self._tails: dict[int, Tail | None] = {}
 
-    def at(self, key: PartitionKey, offset: int, visible: int) -> Tail | None:
-        """Return the batch that begins at an offset, if it is small, ordinary and its partition's last.
-
-        Args:
-            visible: the log index that readers see now. Any later entry causes a new read, because that entry
-                may have erased the batch, or appended another.
-        """
-        if (place := (key, offset, visible)) != self._place:
+    def at(self, offset: int) -> Tail | None:
+        """Return the batch that begins at an offset, if it is small, ordinary and the partition's last."""
+        if offset not in self._tails:
             try:
                 with self._read() as reader:
-                    self._tail = _read_tail(reader, key, offset)
+                    self._tails[offset] = _read_tail(reader, self.key, offset)
             except (DamagedRowError, NotLoadedError):
-                self._tail = None  # The search meets the same row, and has it repaired or loaded.
-            self._place = place
-        return self._tail
+                self._tails[offset] = None  # The search meets the same row, and has it repaired or loaded.
+        return self._tails[offset]
 
 
 def _read_tail(reader: Reader, key: PartitionKey, offset: int) -> Tail | None:

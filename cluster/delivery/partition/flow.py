@@ -52,11 +52,10 @@ class Flow(FlowRows):
 
     @property
     def is_simply_waiting(self) -> bool:
-        """Tell whether the flow had caught up, and has nothing to deliver but what was appended since."""
-        has_failures = len(self.retrying) or self.lost_below > self.window.floor
+        """Tell whether the flow has delivered all records, and only an append can give it another."""
         is_undecided = self._transactions or self.unknown_keys or self.unjudged
-        has_caught_up = self._touched_at == self.cursor == self.seen == self.next_offset
-        return has_caught_up and not (self.at_end or self.pause or has_failures or is_undecided)
+        has_lost = self.lost_below > self.window.floor
+        return self.idle and self.cursor == self.seen and not (is_undecided or has_lost)
 
     @abstractmethod
     def lease_tail(self, tail: Tail, holder: Holder, lease: int) -> bool:

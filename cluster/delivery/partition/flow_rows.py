@@ -80,8 +80,6 @@ class FlowRows(ABC):
         self.stop = _NO_STOP
         #: The cursor has reached the end of the log. ``touch`` clears this flag after an append.
         self.at_end = False
-        #: The cursor stood here, at the end of the log, when ``touch`` was last called.
-        self._touched_at = -1
         #: Why delivery is paused, as last reported; see ``pause_changed``.
         self.pause: Pause | None = None
         self._extended: dict[int, float] = {}
@@ -192,7 +190,7 @@ class FlowRows(ABC):
 
     def touch(self) -> None:
         """Note that records were appended to the partition."""
-        self.at_end, self._touched_at = False, self.cursor
+        self.at_end = False
 
     # -- lost records -------------------------------------------------------
 

@@ -82,8 +82,11 @@ class KeyedFlow(Flow):
         return used
 
     def lease_tail(self, tail: Tail, holder: Holder, lease: int) -> bool:
-        """Lease a single record. If its key is taken, queue the record behind that key, as a search does."""
+        """Lease a single record whose key is free."""
         if tail.stored.records > 1 or tail.columns.may_be_skipped:
+            return False
+        queue_id = self.meet(tail.columns, self.cursor)
+        if queue_id in self.key_queues.queues or self.unstored.blocks(queue_id, holder):
             return False
         picked, _ = self.pick(tail.columns, tail.columns.end, holder, lease, most=1, room=1)
         return bool(picked)

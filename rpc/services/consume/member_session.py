@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import ExitStack
 
 from holdfast.cluster.delivery.events import AcksRefused
 from holdfast.cluster.delivery.fetching.fetched import Fetched
@@ -45,7 +46,7 @@ _UNCOUNTED_BYTES = 128
 
 
 class MemberSession:
-    """Carries messages between a stream and its group.
+    """Carries messages between a stream and its group; implements ``WaitingStream``.
 
     Args:
         session: the group's state of the stream, whose ``notify`` sets ``wake``.
@@ -86,6 +87,9 @@ class MemberSession:
         self._loop = asyncio.get_running_loop()
         self._alarm = Alarm(self._ring)
         self._waits_until = 0.0
+        #: A delivery of the short way waits here for the stream's next step, and counts in ``egress``.
+        self._handed: bytes | None = None
+        self._handed_bytes = ExitStack()
         #: The acks that are applied only after the next delivery has been sent.
         self._deferred_settle: bus_pb2.SubscribeRequest | None = None
         self._notice_due = session.holder.credits == 0
@@ -99,6 +103,7 @@ class MemberSession:
     def close(self) -> None:
         """Apply the deferred acks and cancel the timer. Call this before the session leaves its group."""
         self._alarm.cancel()
+        self._handed_bytes.close()
         try:
             self._take_deferred()
         except HoldfastError:
@@ -208,13 +213,10 @@ class MemberSession:
             # An at-most-once group settles records before it sends them. Hold back confirmations until those
             # records are sent, because a stopping member takes a confirmation to mean that none will follow.
             is_owed = self._live.owes(session)
-            message = self._next_control(confirmations=self._confirmations_due() and not is_owed)
-            asks = message is None and (is_owed or self._asks)
-            # The short way does not wait for a turn. It serves no backlog, and each of its deliveries follows
-            # a publish, so it cannot crowd the publishes out.
-            if asks and (fetched := self._fetch_tail()) is not None:
-                message, has_turn = self._serialise(fetched), False
-            elif asks:
+            message = self._take_handed() or self._next_control(
+                confirmations=self._confirmations_due() and not is_owed
+            )
+            if message is None and (is_owed or self._asks):
                 if not (has_turn or self._host.fetches.take() or self._live.is_fetch_urgent(session)):
                     await self._host.fetches.wait()
                     has_turn = True
@@ -248,6 +250,26 @@ class MemberSession:
             elif session.ended is None:
                 await self._wait(sent_at + self._heartbeat_s)
 
+    def is_simply_waiting(self) -> bool:
+        """Tell whether the stream has nothing else to send, and may send records now."""
+        if self._wake.is_set() or self._egress.full:
+            return False
+        # Only the stream's own task knows its caller, so a check of grants is left to the search.
+        return self._access.covers(self._live.definition_for(self._session))
+
+    def hand(self, fetched: Fetched) -> None:
+        """Have a delivery written next. Serialise it now, because a later message may change an alias."""
+        self._handed = self._serialise(fetched)
+        self._handed_bytes.enter_context(self._egress.sending(len(self._handed)))
+        self._wake.set()
+
+    def _take_handed(self) -> bytes | None:
+        message = self._handed
+        if message is not None:
+            self._handed = self._session.unwritten = None
+            self._handed_bytes.close()
+        return message
+
     def _held_confirmations(self) -> bytes | None:
         """Return the confirmations that wait for another message, because none has come or will come."""
         return self._next_control(confirmations=True) if self._session.has_held_confirmations else None
@@ -278,9 +300,11 @@ class MemberSession:
         self._waits_until = until
         self._alarm.ring_by(until)
         self._live.wait(self._session)
+        self._session.stream = self
         try:
             await self._wake.wait()
         finally:
+            self._session.stream = None
             self._live.stop_waiting(self._session)
 
     def _ring(self) -> None:
@@ -340,22 +364,11 @@ class MemberSession:
         for error in errors:
             self._emit(AcksRefused(self._session.hello.group, error.reason))
 
-    def _may_fetch(self) -> bool:
-        """Tell whether the session still lasts, and raise an error if the member has lost its grant."""
-        if self._session.ended is not None:
-            return False
-        self._access.check(self._live.definition_for(self._session))
-        return True
-
-    def _fetch_tail(self) -> Fetched | None:
-        if self._egress.full or not self._may_fetch():
-            return None
-        return self._live.fetch_tail(self._session, self._host.visible_index)
-
     def _fetch(self) -> Fetched | None:
         session, settings = self._session, self._settings
-        if not self._may_fetch():
+        if session.ended is not None:
             return None
+        self._access.check(self._live.definition_for(session))
         wanted = settings.decoded_message_bytes if self._records else settings.default_message_bytes
         room = self._egress.allowance(wanted)
         with self._store.read() as reader:

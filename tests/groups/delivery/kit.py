@@ -27,11 +27,21 @@ class Sleeper(Client):
     """A client that looks for records only when it is woken, as a broker's streams do."""
 
     woken = True
-    looks = 0
+    looks = short_ways = 0
 
     def join(self, hello: Hello) -> Session:
         self.woken = True
-        return self.world.leader.join(hello, self.wake, in_turn=True)
+        session = self.world.leader.join(hello, self.wake, in_turn=True)
+        session.stream = self
+        return session
+
+    def is_simply_waiting(self) -> bool:
+        return not self.woken
+
+    def hand(self, fetched) -> None:
+        self.woken, self.session.unwritten = True, None
+        self.short_ways += 1
+        self._take(fetched)
 
     def wake(self) -> None:
         self.woken = True

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.fetching.fetched import Fetched
@@ -16,9 +16,11 @@ from holdfast.cluster.delivery.group.send.spreading import Spreading
 from holdfast.cluster.delivery.group.send.workload import Workload, workload_of
 from holdfast.cluster.delivery.group.send.yielding import Yielding
 from holdfast.cluster.delivery.group.shared.notifications import Notifications
+from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
 from holdfast.cluster.delivery.group.shared.progress import FlowProgress
 from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.log.tails import TailReader
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import Cold, Exhausted, FlowEvent, PauseChanged, Trimmed
@@ -75,6 +77,7 @@ class Sending:
     def remove(self, session: Session) -> None:
         """Stop sending to a stream; its unsent at-most-once deliveries are lost."""
         session.holder.gone = True
+        self._release_unwritten(session)
         self.search.review(session.holder)
         self._by_holder.pop(session.holder, None)
         self._notifications.without_turns.pop(session, None)
@@ -140,13 +143,14 @@ class Sending:
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the busy flows that a member may be sent records of, except those being handed over."""
         session = self._by_holder.get(holder)
-        if session is None:
-            return []
-        state = self._state
+        return [] if session is None else self._open_to(session, self._state.partitions.busy)
+
+    def _open_to(self, session: Session, partitions: Mapping[PartitionKey, GroupPartition]) -> Sequence[Flow]:
+        state, holder = self._state, session.holder
         draining, moving, owned = state.rebalance.draining, state.rebalance.moving, state.owned
         flows = [
             partition.flow
-            for key, partition in state.partitions.busy.items()
+            for key, partition in partitions.items()
             if key not in draining
             and key not in moving
             and (not owned or partition.owner == session.member)
@@ -160,6 +164,43 @@ class Sending:
     def queue_event(self, event: FlowEvent) -> None:
         """Queue an event of the scheduler until the fetch is over: flows must not change during it."""
         self._flow_events.append(event)
+
+    # -- the short way ------------------------------------------------------
+
+    @property
+    def is_simply_waiting(self) -> bool:
+        """Tell whether no option, limit, replay or suspect has a say in the group's next delivery."""
+        return self._state.permits_short_way and self.limits.is_off and self.search.is_idle
+
+    def waiting_member(self, key: PartitionKey) -> Session | None:
+        """Return the member that an append would wake, if its search could find only the new records."""
+        partition = self._state.partitions.get(key)
+        if partition is None or not (self.is_simply_waiting and partition.flow.is_simply_waiting):
+            return None
+        session = self._notifications.first_to_wake(partition)
+        if session is None or self.may_have(session):
+            return None  # Older records may wait in another partition.
+        is_waiting = session.holder.is_simply_waiting(is_owner=self._state.owned)
+        return session if is_waiting and self._open_to(session, {key: partition}) else None
+
+    def next_tail(self, session: Session, tails: TailReader, now: float) -> Fetched | None:
+        """Lease a partition's new batch to its ``waiting_member``; return None if that needs a search."""
+        flow, allowed = self._state.partitions.by_key[tails.key].flow, self._allowance(session, now)
+        if not allowed or (tail := tails.at(flow.cursor)) is None:
+            return None
+        if (fetched := tail_delivery(Handout(self, session.holder, now, allowed), flow, tail)) is None:
+            return None
+        session.unwritten = flow.key, range(tail.stored.first, tail.stored.last + 1)
+        self.turns.stop_waiting(session)
+        return self._end_fetch(session, fetched, now)
+
+    def _release_unwritten(self, session: Session) -> None:
+        """Take back the records that a member was never sent, before it can be blamed for them."""
+        if session.unwritten is not None:
+            (key, offsets), session.unwritten = session.unwritten, None
+            if (partition := self._state.partitions.get(key)) is not None:
+                partition.flow.release(offsets, session.holder)
+                self._progress.lease_ended(partition)
 
     # -- deliveries ---------------------------------------------------------
 
@@ -180,27 +221,6 @@ class Sending:
         finally:
             # A member whose batch waits for credits keeps its turn, or it would begin each wait anew.
             self.limits.end_fetch(session, now, keeps_turn=session.holder.linger_until is not None)
-
-    @property
-    def is_simply_waiting(self) -> bool:
-        """Tell whether no option, limit, replay or suspect has a say in the group's next delivery."""
-        return self._state.permits_short_way and self.limits.is_off and self.search.is_idle
-
-    def next_tail(self, session: Session, visible: int, now: float) -> Fetched | None:
-        """Return a member's next delivery by the short way, or None if ``next`` has to search for it."""
-        state, holder = self._state, session.holder
-        if not (self.is_simply_waiting and holder.is_simply_waiting(is_owner=state.owned)):
-            return None
-        flows = self.flows_of(holder)
-        if len(flows) != 1 or not (flow := flows[0]).is_simply_waiting or session in self.owed:
-            return None
-        allowed = self._allowance(session, now)
-        if not allowed or (tail := state.context.tails.at(flow.key, flow.cursor, visible)) is None:
-            return None
-        if (fetched := tail_delivery(Handout(self, holder, now, allowed), flow, tail)) is None:
-            return None
-        state.partitions.rest()
-        return self._end_fetch(session, fetched, now)
 
     def _allowance(self, session: Session, now: float) -> int:
         """Return how many records a member may be sent now."""

@@ -11,7 +11,6 @@ from typing import Protocol
 from holdfast.cluster.delivery.group.shared.shared_limits import SharedLimits
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.log.tails import Tails
 from holdfast.cluster.delivery.membership.patience import Patience
 from holdfast.cluster.delivery.membership.silences import Silences
 from holdfast.cluster.delivery.settings import DeliverySettings
@@ -114,7 +113,6 @@ class GroupContext:
         patience: postpones the deadlines of members while the leader is behind.
         silences: the members that have lost their leases by silence, and have not answered since.
         spacing: lets the acks of many groups share a log entry.
-        tails: reads a new batch once for all groups.
     """
 
     settings: DeliverySettings
@@ -136,12 +134,10 @@ class GroupContext:
     silences: Silences = field(default_factory=Silences)
     patience: Patience = field(init=False)
     spacing: Spacing = field(init=False)
-    tails: Tails = field(init=False)
 
     def __post_init__(self) -> None:
         self.patience = Patience(self.settings.rejoin)
         self.spacing = Spacing(self.settings.settle_delay)
-        self.tails = Tails(self.read)
 
     def next_look(self, now: float, pause: float) -> float:
         """Reserve a group's next time to read ahead: ``pause`` seconds after the last reserved one."""

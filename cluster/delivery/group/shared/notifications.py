@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import chain
 
 from holdfast.cluster.delivery.events import DeliveryPaused, DeliveryResumed
 from holdfast.cluster.delivery.group.shared import messages, recalls
@@ -249,6 +250,15 @@ class Notifications:
         else:
             self.ask(self.without_turns)
             self.turns.call()
+
+    def first_to_wake(self, partition: GroupPartition) -> Session | None:
+        """Return the member that ``wake`` would reach first, if any."""
+        state = self._state
+        line = state.sessions_of(partition) if state.owned else chain(self.without_turns, self.turns.in_line)
+        for session in line:
+            if session.accepts_records and session.holder.takes:
+                return session
+        return None
 
     def wake_after_fetch(self, missing: Missing, now: float) -> HoldfastError | None:
         """Have what a read lacks loaded, then wake the members. Warn them of a failure, and return it."""

@@ -7,6 +7,8 @@ member is woken. If it finds records, the next member gets a turn.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.delivery.membership.sessions import Session
 
@@ -34,6 +36,11 @@ class Turns:
     def stop_waiting(self, session: Session) -> None:
         """Remove a stream from those that wait, whatever woke it."""
         self._waiting.pop(session, None)
+
+    @property
+    def in_line(self) -> Iterable[Session]:
+        """Return the streams in the order in which ``call`` would give them a turn."""
+        return self._waiting if self._called is None else (self._called,)
 
     def call(self) -> None:
         """Wake the longest-waiting member for new records, unless one has the turn already."""
