@@ -17,6 +17,7 @@ from functools import partial
 from multiprocessing.pool import Pool
 from pathlib import Path
 
+from holdfast.chaos.sim.checks.short_ways import misses_short_way
 from holdfast.chaos.sim.plans.plan import GUESTS, LATEST_GUESTS, SCENARIOS, Plan
 from holdfast.chaos.sim.plans.planfile import read_plans, to_line
 from holdfast.chaos.sim.plans.planner import make_plan, with_guests
@@ -65,9 +66,12 @@ def main(arguments: list[str] | None = None) -> int:
     began = time.monotonic()
     virtual, done, broken = 0.0, 0, 0
     told = began
+    short_ways: list[int] = []
     for plan, outcome in outcomes:
         done += 1
         virtual += outcome.virtual_s
+        if "quiet" in plan.guests:
+            short_ways.append(outcome.short_ways)
         if outcome.violations:
             broken += len(outcome.violations)
             _explain(plan, outcome, sabotage, shrinking=not options.no_shrink, drawn=plans is None)
@@ -86,6 +90,9 @@ def main(arguments: list[str] | None = None) -> int:
                 file=sys.stderr,
                 flush=True,
             )
+    if sabotage is NONE and misses_short_way(short_ways):
+        broken += 1
+        print(f"the quiet handlers of {len(short_ways)} runs never got a record by the short way")
     real = time.monotonic() - began
     summary = f"sim: seeds={done} violations={broken} virtual_s={virtual:.0f} real_s={real:.1f}"
     print(summary if options.plan else f"{summary} first_seed={first}", flush=True)

@@ -22,6 +22,7 @@ from holdfast.chaos.sim.checks.load_watch import LoadWatch
 from holdfast.chaos.sim.checks.oracle import Oracle
 from holdfast.chaos.sim.checks.promises import violation
 from holdfast.chaos.sim.checks.replicas import Trims, differing_rows, read_replicas
+from holdfast.chaos.sim.checks.short_ways import counting_short_ways
 from holdfast.chaos.sim.checks.work_progress import WorkProgress
 from holdfast.chaos.sim.clients.archiving import ArchiveWatch
 from holdfast.chaos.sim.clients.compaction import read_twin
@@ -29,6 +30,7 @@ from holdfast.chaos.sim.clients.erasers import erasures_have_finished, read_eras
 from holdfast.chaos.sim.clients.floods import NARROW_BYTES
 from holdfast.chaos.sim.clients.gatekeepers import read_access
 from holdfast.chaos.sim.clients.prober import Prober
+from holdfast.chaos.sim.clients.quiet import Quiet
 from holdfast.chaos.sim.clients.routing import read_routes, routes_have_caught_up
 from holdfast.chaos.sim.clients.timers import caught_up, read_timers
 from holdfast.chaos.sim.clients.withdrawers import read_withdrawals
@@ -116,6 +118,7 @@ class Outcome:
             equal for equal seeds.
         summary: counts, for people.
         timeline: what happened, one note a line.
+        short_ways: how many deliveries the guest ``quiet`` got by the short way.
     """
 
     seed: int
@@ -124,6 +127,7 @@ class Outcome:
     trace: int
     summary: str
     timeline: str = field(repr=False)
+    short_ways: int
 
 
 class _Clients:
@@ -598,7 +602,7 @@ def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
     _prepare()
     began = _SCENARIOS[plan.scenario](plan, sabotage) if plan.scenario else Run(plan, sabotage)
     try:
-        with sabotage.planted():
+        with sabotage.planted(), counting_short_ways() as short_ways:
             try:
                 began.execute()
                 if not began.violations:
@@ -616,6 +620,7 @@ def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
             began.trace(),
             began.summary(),
             began.timeline.render(),
+            short_ways[Quiet.group],
         )
     finally:
         began.front.close()

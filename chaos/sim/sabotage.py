@@ -42,6 +42,7 @@ from holdfast.chaos.sim.bugs import (
     restore_bugs,
     rollback_bugs,
     route_bugs,
+    short_way_bugs,
     slow_disk_bugs,
     timer_bugs,
 )
@@ -50,7 +51,6 @@ from holdfast.chaos.sim.clients import compaction, filters
 from holdfast.chaos.sim.environment.disk import SimStore
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.live_group import LiveGroup
-from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.settling.settling import Settlement, Settling
 from holdfast.cluster.raft.core import RaftCore
@@ -104,15 +104,18 @@ def _apply_by_chance() -> AbstractContextManager[None]:
 
 
 def _commit_before_delivery() -> AbstractContextManager[None]:
-    stock = LiveGroup.fetch
+    def committing(name: str) -> AbstractContextManager[None]:
+        stock: Callable[..., Fetched | None] = getattr(LiveGroup, name)
 
-    def fetch(self: LiveGroup, reader: Reader, session: Session, room: int, now: float) -> Fetched | None:
-        fetched = stock(self, reader, session, room, now)
-        for flow, slices in () if fetched is None else fetched.whole:
-            self.settling.floor(flow.key, slices[-1].last + 1, now)
-        return fetched
+        def fetch(self: LiveGroup, *given: Any) -> Fetched | None:
+            fetched, now = stock(self, *given), given[-1]
+            for flow, slices in () if fetched is None else fetched.whole:
+                self.settling.floor(flow.key, slices[-1].last + 1, now)
+            return fetched
 
-    return replaced(LiveGroup, "fetch", fetch)
+        return replaced(LiveGroup, name, fetch)
+
+    return together(committing("fetch"), committing("fetch_tail"))
 
 
 def _offsets_go_back() -> AbstractContextManager[None]:
@@ -362,6 +365,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *patience_bugs.PLANTED,
                 *slow_disk_bugs.PLANTED,
                 *divergence_bugs.PLANTED,
+                *short_way_bugs.PLANTED,
             )
         ),
     )

@@ -15,6 +15,8 @@ from holdfast.errors import DeadlineExceededError, HoldfastError, InvalidArgumen
 
 #: Records without an answer, beyond which a publisher waits.
 _MAX_OPEN = 150
+#: A usual publisher sends up to this many records without a pause.
+LONGEST_BURST = 15
 
 
 def outcome_of(error: BaseException) -> Outcome:
@@ -32,14 +34,22 @@ class Publisher(Actor):
     Args:
         topics: name and weight.
         rate: records a second, roughly.
+        longest_burst: the most records that are published without a pause.
     """
 
     lifetime: tuple[float, float] | None = (4.0, 20.0)
 
     def __init__(
-        self, front: Front, history: History, name: str, topics: dict[str, float], rate: float
+        self,
+        front: Front,
+        history: History,
+        name: str,
+        topics: dict[str, float],
+        rate: float,
+        longest_burst: int = LONGEST_BURST,
     ) -> None:
         super().__init__(front, history, name)
+        self._longest_burst = longest_burst
         self._topics = topics
         self._rate = rate
         self._count = 0
@@ -68,7 +78,7 @@ class Publisher(Actor):
         self._leaving = False
         async with self.client() as bus:
             while not (self.stopping or self._leaving):
-                burst = rng.randrange(1, 16)
+                burst = rng.randint(1, self._longest_burst)
                 topic = rng.choices(list(self._topics), list(self._topics.values()))[0]
                 if self._open < _MAX_OPEN:
                     if rng.random() < 0.25:

@@ -11,6 +11,7 @@ from holdfast.chaos.checker.history import History, Outcome, TopicChange
 from holdfast.chaos.members.handling import Handling, Item
 from holdfast.chaos.members.notes import MemberNotes
 from holdfast.chaos.sim.clients.actor import Actor
+from holdfast.chaos.sim.clients.publishers import LONGEST_BURST
 from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
 from holdfast.client.consuming.membership import Membership
@@ -50,6 +51,7 @@ class Work:
     topics: Mapping[str, int] = TOPICS
     #: Its publisher sends one of these numbers of records a second.
     rates = (5.0, 20.0)
+    longest_burst = LONGEST_BURST
 
     def __init__(self, rng: random.Random) -> None:
         self.ordering: Ordering = rng.choice(("key", "key", "none", "partition"))

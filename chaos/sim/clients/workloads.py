@@ -25,6 +25,7 @@ from holdfast.chaos.sim.clients.operators import Clerk, Desk, Operator
 from holdfast.chaos.sim.clients.pausers import Pauser
 from holdfast.chaos.sim.clients.poisoned import Deadly, Poisoned, Risky, Victim
 from holdfast.chaos.sim.clients.publishers import Publisher, Straggler
+from holdfast.chaos.sim.clients.quiet import Quiet
 from holdfast.chaos.sim.clients.readers import Admin, Replayer
 from holdfast.chaos.sim.clients.recallers import recall_actors
 from holdfast.chaos.sim.clients.replays import replay_actors
@@ -66,6 +67,7 @@ _WORKS: dict[
     "rush": (Rush, Hand, "rush"),
     "machines": (Busy, Colocated, "machine"),
     "deadly": (Deadly, Victim, "victim"),
+    "quiet": (Quiet, Hand, "quiet"),
 }
 
 
@@ -153,7 +155,9 @@ class Workloads:
             work.draw_leases(front.cluster.world.stream(f"{guest}/leases"))
         self.works.append(work)
         rate = drawn.choice(work.rates)
-        actors: list[Actor] = [Publisher(front, history, f"{name}p", {work.topic: 1.0}, rate)]
+        actors: list[Actor] = [
+            Publisher(front, history, f"{name}p", {work.topic: 1.0}, rate, work.longest_burst)
+        ]
         actors += [member(front, history, f"{name}{at + 1}", work) for at in range(work.members)]
         if isinstance(work, Desk):
             actors.append(Operator(front, history, "operator", work))

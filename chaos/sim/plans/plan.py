@@ -80,6 +80,7 @@ LATEST_GUESTS: dict[str, float] = {
     "cold": 0.3,
     "pauses": 0.3,
     "recalls": 0.3,
+    "quiet": 0.4,
 }
 #: The feature level that a guest needs. In a run with an upgrade, the guest begins when the level has risen.
 GUEST_LEVELS: dict[str, int] = {

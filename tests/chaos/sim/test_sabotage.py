@@ -67,6 +67,7 @@ WANTED: dict[str, set[str]] = {
         "alone_at_once",
     },
     "the wrong record is blamed for a long call": {"wait_is_charged"},
+    "the short way": {"tail_ignores_key", "tail_ignores_options"},
     "pauses": {"pause_keeps_prefetch", "pause_dies_with_leader"},
     "recalls": {"removal_not_recalled", "recall_unmarked"},
     "compaction": {
@@ -175,6 +176,7 @@ def test_plans_are_kept_for_every_planted_bug() -> None:
         "pause_dies_with_leader",
         "removal_not_recalled",
         "queue_expelled",
+        "tail_ignores_key",
     ]
 )
 @pytest.mark.parametrize("name", SABOTAGES)
