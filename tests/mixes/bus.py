@@ -67,14 +67,19 @@ class WatchedBus(TestBus):
 
     def _watch(self):
         live, history = self._broker.live, self._history
-        fetch = live.fetch
+        fetch, fetch_tail = live.fetch, live.fetch_tail
 
-        def watched(reader, session, room):
-            fetched = fetch(reader, session, room)
+        def noted(session, fetched):
             is_replayed = replay_of(session.hello.group) is not None
             for sent in unpack(fetched) if fetched else ():
                 item = history.items[id_of(sent.value)]
                 history.deliveries.append(Delivery(self.clock.time(), item, is_replayed, sent.attempts))
             return fetched
 
-        live.fetch = watched
+        def watched_tail(session, tails):
+            fetched = fetch_tail(session, tails)
+            history.short_ways += fetched is not None
+            return noted(session, fetched)
+
+        live.fetch = lambda reader, session, room: noted(session, fetch(reader, session, room))
+        live.fetch_tail = watched_tail

@@ -108,6 +108,7 @@ class History:
         events: the time and name of each action, crash and partition hook.
         unused: the drawn names that had no effect: actions without an object, and limits that never bound.
         deaf_kind: the kind of records whose calls ignore their cancellation at present.
+        short_ways: how many deliveries took the short way.
     """
 
     mix: Mix
@@ -121,6 +122,7 @@ class History:
     violations: list[str] = field(default_factory=list)
     is_cured: bool = False
     deaf_kind: str | None = None
+    short_ways: int = 0
 
     def require(self, holds, text):
         """Note a violation. Its text begins with the name of the broken rule, and a colon."""

@@ -1,9 +1,9 @@
 """Runs one mix with real handlers and delivery rules, in virtual time.
 
-A run has six scenes. A healthy backlog shows that limits bind and change. A named replay then competes with
+A run has seven scenes. A healthy backlog shows that limits bind and change. A named replay then competes with
 live records. Further records must finish while cancels, erasures or short pauses go on. Next, bad records
-arrive while an operator acts. Then single healthy records measure the progress beside the bad ones. At last
-the bad records are cured, and the group must finish.
+arrive while an operator acts. Then single healthy records measure the progress beside the bad ones. The bad
+records are then cured, and the group must finish. At last, single records reach the waiting workers.
 
 The scenes judge what needs the right moment, and ``judge.py`` judges the whole history.
 """
@@ -26,7 +26,7 @@ from .actions import REPLAY, Operator, size_of
 from .bus import WatchedBus
 from .history import STUCK, UNFIT, History, Item
 from .judge import Ending, judge, most_crashes
-from .table import ACTIONS, BACKOFF, KINDS, LIMITS, QUICK, RESTART, SET_LATER, SWEEP, TIMEOUT
+from .table import ACTIONS, BACKOFF, KINDS, LIMITS, MAY_SEARCH, QUICK, RESTART, SET_LATER, SWEEP, TIMEOUT
 from .worker import DEAD, GROUP, RESULTS, Worker, id_of, options_of, topics_of
 
 _PARTITIONS = 6
@@ -433,9 +433,45 @@ class _Scenes:
         history.require(not left, f"progress: retries starve, such as {list(left)[:1]}")
 
     async def _finish(self):
-        bus, client, history = self._bus, self._client, self._history
-        history.is_cured, has_replay = True, self._operator.has_replay
+        bus, history = self._bus, self._history
+        history.is_cured = True
         history.events.append((bus.clock.time(), "cure"))
+        replay = await self._drain()
+        await bus.advance(2 * QUICK * len(history.items) * self._mix.has("semantics=at_most_once"))
+        if not history.violations:
+            await self._quiet()
+        letters = [history.items[id_of(it.value)] for it in bus.records(DEAD) if it.value]
+        judge(history, Ending(letters, [it.value for it in bus.records(RESULTS)], replay))
+
+    async def _quiet(self):
+        """Publish single records to waiting workers. A group with plain options must take the short way."""
+        bus, history, mix = self._bus, self._history, self._mix
+        before = history.short_ways
+
+        async def publish(kind, key):
+            await self._publish([self._item(kind, key, topic="t.a")])
+            await bus.advance(QUICK / 4)
+
+        # A partition from which records were erased always needs a search, so each partition gets a record.
+        for partition in range(_PARTITIONS):
+            await bus.advance(QUICK)
+            await publish("healthy", key := self._key([partition]))
+        await publish("healthy", key)  # The call for this key's first record still runs.
+        await self._drain()
+        if mix.has("where"):
+            await publish("filtered", key)
+        if mix.has("pause_group"):
+            await self._client.pause_group(GROUP)
+            sent = len(history.deliveries)
+            await publish("healthy", key)
+            history.require(len(history.deliveries) == sent, "pause: a waiting worker was sent a new record")
+            await self._client.resume_group(GROUP)
+            await self._drain()
+        history.require(history.short_ways > before or mix.has(*MAY_SEARCH), "short way: no record took it")
+
+    async def _drain(self):
+        """Wait until the cured group and its replay have finished, and return the replay."""
+        bus, client, history, has_replay = self._bus, self._client, self._history, self._operator.has_replay
         for _ in range(int(_DEADLINE / TIMEOUT)):
             for replay in (None, REPLAY)[: 1 + has_replay]:
                 await self._clear_parked(replay)
@@ -449,9 +485,7 @@ class _Scenes:
             history.require(
                 False, f"progress: after the cure, {lag} records are left, and the replay is {replay}"
             )
-        await bus.advance(2 * QUICK * len(history.items) * self._mix.has("semantics=at_most_once"))
-        letters = [history.items[id_of(it.value)] for it in bus.records(DEAD) if it.value]
-        judge(history, Ending(letters, [it.value for it in bus.records(RESULTS)], replay))
+        return replay
 
     async def _clear_parked(self, replay):
         """Restore the parked records, and discard those that no cure helps."""

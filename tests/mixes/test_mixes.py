@@ -2,8 +2,9 @@
 
 import pytest
 
-from holdfast.chaos.sim.bugs import recall_bugs
+from holdfast.chaos.sim.bugs import recall_bugs, short_way_bugs
 from holdfast.client.handlers.scheduling.recalled import RecalledJobs
+from holdfast.cluster.delivery.group.send.sending import Sending
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
 from holdfast.cluster.delivery.partition.limiter import Limiter
 from holdfast.cluster.delivery.partition.retry_share import RetryShare
@@ -209,6 +210,26 @@ async def test_the_check_finds_a_planted_bug_of_a_pause_or_a_recall(name, rule, 
     assert await violations(text) == []
     with next(bug for bug in recall_bugs.PLANTED if bug.name == name).planted():
         assert rule in str(await violations(text))
+
+
+@pytest.mark.parametrize(
+    ("name", "rule", "text"),
+    [
+        ("tail_ignores_key", "order:", "1 ordering=key workers=2"),
+        ("tail_ignores_options", "selection:", "1 where"),
+    ],
+)
+async def test_the_check_finds_a_planted_bug_of_the_short_way(name, rule, text):
+    assert await violations(text) == []
+    with next(bug for bug in short_way_bugs.PLANTED if bug.name == name).planted():
+        assert rule in str(await violations(text))
+
+
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+async def test_a_plain_mix_fails_unless_it_takes_the_short_way(monkeypatch, ordering):
+    assert await violations(f"1 ordering={ordering}") == []
+    monkeypatch.setattr(Sending, "is_simply_waiting", False)
+    assert "short way:" in str(await violations(f"1 ordering={ordering}"))
 
 
 async def test_the_check_finds_a_wait_that_succeeds_during_a_call(monkeypatch):
