@@ -17,6 +17,7 @@ from holdfast.chaos.checker.history import Outcome as CallOutcome
 from holdfast.chaos.sim.checks.alarms import VERDICT_HEARTBEATS, differing_hashes, unplanted_alarms
 from holdfast.chaos.sim.checks.group_watch import GroupWatch
 from holdfast.chaos.sim.checks.groups_at_rest import read_group
+from holdfast.chaos.sim.checks.hidden_errors import reporting_hidden_errors
 from holdfast.chaos.sim.checks.liveness import Progress
 from holdfast.chaos.sim.checks.load_watch import LoadWatch
 from holdfast.chaos.sim.checks.oracle import Oracle
@@ -601,8 +602,12 @@ def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
     """Run a plan to its end and judge it."""
     _prepare()
     began = _SCENARIOS[plan.scenario](plan, sabotage) if plan.scenario else Run(plan, sabotage)
+
+    def report(detail: str) -> None:
+        began.violations.append(violation("unhandled-error", detail, began.cluster.world.now))
+
     try:
-        with sabotage.planted(), counting_short_ways() as short_ways:
+        with sabotage.planted(), reporting_hidden_errors(report), counting_short_ways() as short_ways:
             try:
                 began.execute()
                 if not began.violations:

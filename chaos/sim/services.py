@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
@@ -119,7 +120,13 @@ class _Sink:
             self._bridge.deliver(completed, progress)
             self._loop.call_soon(self._told)
         else:
-            self._bridge.report(completed, progress)
+            # A broker applies a report on its running loop, and the short way reads that loop's clock.
+            outer = asyncio._get_running_loop()
+            asyncio._set_running_loop(self._loop)
+            try:
+                self._bridge.report(completed, progress)
+            finally:
+                asyncio._set_running_loop(outer)
 
     def _told(self) -> None:
         self._waiting -= 1

@@ -12,6 +12,7 @@ from holdfast.chaos.sim.plans.planfile import to_line
 from holdfast.chaos.sim.run import run
 from holdfast.cluster.delivery.group.send.sending import Sending
 from holdfast.cluster.levels import LATEST
+from holdfast.rpc.services.consume.member_session import MemberSession
 
 
 def quiet_plan(seed: int) -> Plan:
@@ -23,6 +24,11 @@ def test_quiet_handlers_take_the_short_way(seed: int) -> None:
     outcome = run(quiet_plan(seed))
     assert outcome.violations == ()
     assert outcome.short_ways > 0
+
+
+def test_an_error_that_only_ends_a_stream_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(MemberSession, "hand", lambda *_: 1 / 0)
+    assert "ZeroDivisionError" in str(run(quiet_plan(2)).violations)
 
 
 @pytest.mark.release
