@@ -125,7 +125,7 @@ class LocalLink(Link):
         start = self.core.greeting(self.loop.time()).start
         hello = check_start(start, max_credits=self._broker.settings.max_credits)
         self._stream_here = self._broker.live.join(hello, self._notify)
-        self._stream_here.stream = self
+        self._broker.live.attach(self._stream_here, self)
 
     def _send_requests(self, session: Session) -> bool:
         if not self.core.is_assigned or session.ended is not None:

@@ -152,6 +152,10 @@ class EgressStream:
         """Return how large the next message should be, in bytes."""
         return min(wanted, max(_LEAST, self._egress._room(self._peer) // 4))
 
+    def reserving(self, size: int) -> AbstractContextManager[None]:
+        """Return a context manager that counts ``size`` bytes which the stream has yet to begin sending."""
+        return _Held(size, asyncio.get_running_loop().time(), self._peer, None, self._egress)
+
     def sending(self, size: int) -> AbstractContextManager[None]:
         """Return a context manager that counts ``size`` bytes, around the ``yield`` that sends them."""
         now = asyncio.get_running_loop().time()

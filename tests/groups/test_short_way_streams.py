@@ -112,6 +112,15 @@ async def test_only_a_written_delivery_can_cost_an_attempt(stream, ordering, end
     assert heir.attempts == {("t", 0, 0): attempts}
 
 
+async def test_the_confirmations_of_an_unwritten_delivery_are_still_sent(stream):
+    await stream.begin()
+    stream.session.may_wait = True
+    stream.session.confirm(7)
+    assert stream.publish()
+    stream.session.end(UnavailableError("the term has ended"))
+    assert await stream.written() == ["settled"]
+
+
 async def test_a_handed_delivery_counts_against_the_bound_on_outgoing_bytes(stream):
     await stream.begin()
     assert stream.publish()

@@ -6,6 +6,8 @@ A group, a partition and a member each say whether they are simply waiting: see 
 
 from __future__ import annotations
 
+from typing import Protocol
+
 from msgspec.structs import replace
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched, cut
@@ -24,6 +26,19 @@ PERMITTED_OPTIONS = (
 )
 _PLAIN = Definition()
 _DEFAULTS = {name: getattr(_PLAIN, name) for name in PERMITTED_OPTIONS}
+
+
+class WaitingStream(Protocol):
+    """Describes a stream that can be handed a delivery by the short way."""
+
+    def is_simply_waiting(self) -> bool:
+        """Tell whether the stream has nothing else to send, and may send records now."""
+
+    def hand(self, fetched: Fetched) -> None:
+        """Write a delivery before any other message, and then clear ``Session.unwritten``.
+
+        If the session ends first, do neither.
+        """
 
 
 def permits_short_way(definition: Definition) -> bool:

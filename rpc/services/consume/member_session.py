@@ -6,9 +6,11 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import ExitStack
+from typing import NamedTuple
 
 from holdfast.cluster.delivery.events import AcksRefused
 from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.ports import EventSink
@@ -43,6 +45,14 @@ _COMMITTED_DELAY_S = 0.1
 _EARLY_S = 0.002
 #: A message of at most this size, such as a confirmation, takes less memory than counting it in ``Egress``.
 _UNCOUNTED_BYTES = 128
+
+
+class _Handed(NamedTuple):
+    """Holds a serialised delivery, and the confirmations that it has taken from its session."""
+
+    message: bytes
+    confirmed: list[int]
+    committed: dict[PartitionKey, int]
 
 
 class MemberSession:
@@ -87,8 +97,9 @@ class MemberSession:
         self._loop = asyncio.get_running_loop()
         self._alarm = Alarm(self._ring)
         self._waits_until = 0.0
+        self._is_waiting = False
         #: A delivery of the short way waits here for the stream's next step, and counts in ``egress``.
-        self._handed: bytes | None = None
+        self._handed: _Handed | None = None
         self._handed_bytes = ExitStack()
         #: The acks that are applied only after the next delivery has been sent.
         self._deferred_settle: bus_pb2.SubscribeRequest | None = None
@@ -99,6 +110,7 @@ class MemberSession:
         self.orderly = False
         #: The stream ended because the client sent an invalid message.
         self.garbage = False
+        self._live.attach(session, self)
 
     def close(self) -> None:
         """Apply the deferred acks and cancel the timer. Call this before the session leaves its group."""
@@ -207,6 +219,7 @@ class MemberSession:
         while True:
             self._wake.clear()
             if session.ended is not None:
+                self._drop_handed()
                 if (last := self._held_confirmations()) is not None:
                     yield last
                 raise session.ended
@@ -252,23 +265,33 @@ class MemberSession:
 
     def is_simply_waiting(self) -> bool:
         """Tell whether the stream has nothing else to send, and may send records now."""
-        if self._wake.is_set() or self._egress.full:
+        if not self._is_waiting or self._wake.is_set() or self._egress.full:
             return False
         # Only the stream's own task knows its caller, so a check of grants is left to the search.
         return self._access.covers(self._live.definition_for(self._session))
 
     def hand(self, fetched: Fetched) -> None:
         """Have a delivery written next. Serialise it now, because a later message may change an alias."""
-        self._handed = self._serialise(fetched)
-        self._handed_bytes.enter_context(self._egress.sending(len(self._handed)))
+        confirmed, committed = list(self._session.confirmed), dict(self._session.committed)
+        message = self._serialise(fetched)
+        self._handed = _Handed(message, confirmed, committed)
+        self._handed_bytes.enter_context(self._egress.reserving(len(message)))
         self._wake.set()
 
     def _take_handed(self) -> bytes | None:
-        message = self._handed
-        if message is not None:
-            self._handed = self._session.unwritten = None
-            self._handed_bytes.close()
-        return message
+        """Return the handed delivery, if there is one, which counts as written from now on."""
+        if (handed := self._handed) is None:
+            return None
+        self._handed = self._session.unwritten = None
+        self._handed_bytes.close()
+        return handed.message
+
+    def _drop_handed(self) -> None:
+        """Give the confirmations of an unwritten delivery back to the session, for its last message."""
+        if (handed := self._handed) is not None:
+            self._handed, session = None, self._session
+            session.confirmed = handed.confirmed + session.confirmed
+            session.committed = handed.committed | session.committed
 
     def _held_confirmations(self) -> bytes | None:
         """Return the confirmations that wait for another message, because none has come or will come."""
@@ -300,11 +323,11 @@ class MemberSession:
         self._waits_until = until
         self._alarm.ring_by(until)
         self._live.wait(self._session)
-        self._session.stream = self
+        self._is_waiting = True
         try:
             await self._wake.wait()
         finally:
-            self._session.stream = None
+            self._is_waiting = False
             self._live.stop_waiting(self._session)
 
     def _ring(self) -> None:

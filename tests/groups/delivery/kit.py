@@ -32,7 +32,7 @@ class Sleeper(Client):
     def join(self, hello: Hello) -> Session:
         self.woken = True
         session = self.world.leader.join(hello, self.wake, in_turn=True)
-        session.stream = self
+        self.world.leader.attach(session, self)
         return session
 
     def is_simply_waiting(self) -> bool:

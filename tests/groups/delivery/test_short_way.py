@@ -95,7 +95,7 @@ def test_a_group_whose_change_cannot_be_read_yet_is_handed_nothing():
     assert (member.short_ways, member.woken) == (0, True)
 
 
-def waiting_session(world, name):
+def waiting_stream(world, name):
     """Join another group, whose member has found no records."""
     start = bus_pb2.SubscribeStart(group=name, protocol=2, member_id="m", credits=9, definition=definition())
     session = world.leader.join(check_start(start, max_credits=9), lambda: None)
@@ -103,17 +103,17 @@ def waiting_session(world, name):
     while world.leader.next_message(session):
         pass
     assert world.read(lambda reader: world.leader.fetch(reader, session, ROOM)) is None
-    session.stream = Mock()
-    return session
+    world.leader.attach(session, stream := Mock(session=session))
+    return stream
 
 
 def test_all_groups_share_one_read_and_an_ack_needs_none():
     world, (member,) = group(bus_pb2.ORDERING_KEY, 1)
-    others = [waiting_session(world, f"other{n}") for n in range(5)]
+    others = [waiting_stream(world, f"other{n}") for n in range(5)]
     world.advance(1)
     read = world.group.state.context.read = Mock(wraps=world.store.read)
     world.publish("t", 0, b"a")
-    assert [each.stream.hand.call_count for each in others] == [1] * 5
+    assert [each.hand.call_count for each in others] == [1] * 5
     member.ack(("t", 0, 0))
     world.advance(1)
     assert (world.floor(), read.call_count) == (1, 1)
@@ -124,11 +124,11 @@ def test_all_groups_share_one_read_and_an_ack_needs_none():
 )
 def test_an_error_ends_only_the_stream_that_has_met_it(error, reason):
     world, _ = group(bus_pb2.ORDERING_KEY, 1)
-    failing, healthy = waiting_session(world, "failing"), waiting_session(world, "healthy")
-    failing.stream.hand.side_effect = error
+    failing, healthy = waiting_stream(world, "failing"), waiting_stream(world, "healthy")
+    failing.hand.side_effect = error
     world.publish("t", 0, b"a")
-    assert failing.ended.reason == reason
-    assert (healthy.ended, healthy.stream.hand.call_count) == (None, 1)
+    assert failing.session.ended.reason == reason
+    assert (healthy.session.ended, healthy.hand.call_count) == (None, 1)
 
 
 @pytest.mark.release
