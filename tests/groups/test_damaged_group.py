@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from holdfast.client.model.groups import GroupDefinition
+from holdfast.cluster.delivery.log import tails
 from holdfast.cluster.levels import LATEST
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Table
@@ -64,7 +65,10 @@ def test_a_leader_that_cannot_read_a_partition_stops_and_its_consumer_goes_on(ta
             waiting = asyncio.create_task(take(bus))
             await asyncio.sleep(1)
             live = stage.front.processes[damaged.node_id].services.node.groups.current.live
-            monkeypatch.setattr(live, "fetch", fetch_at_damage)
+            if take is by_stream:  # The short way meets the damage first, and must leave it to the search.
+                monkeypatch.setattr(tails, "read_slice", fetch_at_damage)
+            else:
+                monkeypatch.setattr(live, "fetch", fetch_at_damage)
             await bus.publish("t", b"a")
             return [record.value for record in await waiting]
 

@@ -53,7 +53,8 @@ def test_only_slow_handlers_pay_for_more_deliveries(seconds, shares):
     publish(world, 3)
     world.advance(seconds)
     finish(world, handlers)
-    publish(world, 12)
+    world.publish("t", 0, *[b""] * 12)
+    world.run()
     held = sorted(len(each.handed) for each in handlers)
     assert held == shares
 

@@ -59,7 +59,7 @@ def test_an_append_wakes_only_as_many_members_as_it_has_work_for() -> None:
 @pytest.mark.parametrize("does", ["leaves", "pauses", "sends", "dies"])
 def test_a_woken_member_that_cannot_fetch_wakes_the_next_one(does: str) -> None:
     world, sleepers = group(KEY, 3)
-    world.publish("t", 0, b"k")
+    world.publish("t", 0, b"k", b"k")  # A single record would be leased at once, without a turn.
     called, other, _ = sleepers
     assert [each.woken for each in sleepers] == [True, False, False]
     assert called.session is not None
