@@ -88,6 +88,18 @@ def test_a_new_record_does_not_pass_an_older_one_of_another_partition(ordering):
     assert member.seen == []
 
 
+@each_ordering
+def test_the_batches_of_one_report_share_a_delivery(monkeypatch, ordering):
+    world, (member,) = group(ordering, 1)
+    touched, touch = [], world.leader.touch
+    monkeypatch.setattr(world.leader, "touch", touched.extend)
+    world.publish("t", 0, b"a")
+    world.publish("t", 1, b"b")
+    touch(touched)
+    world.run()
+    assert [each.lease for each in member.handed.values()] == [1, 1]
+
+
 def test_a_group_whose_change_cannot_be_read_yet_is_handed_nothing():
     world, (member,) = group(bus_pb2.ORDERING_PARTITION, 1)
     world.leader.changed([GROUP], world.index + 2)
