@@ -1413,6 +1413,22 @@ def test_claims_behind_a_record_that_is_not_due_at_the_new_leader_are_dropped() 
     assert a.seen[6:] == places
 
 
+@pytest.mark.xfail(
+    reason="a claim names no attempt, so only the clock tells it from a stale one", strict=True
+)
+def test_a_member_keeps_its_running_retry_although_the_new_leader_has_an_earlier_time() -> None:
+    world, a = one(KEY)
+    world.publish("t", 0, b"k")
+    world.run()
+    a.nack(A, delay_ms=5_000)
+    world.advance(6)
+    world.now -= 4
+    world.lead()
+    a.connect([A])
+    world.advance(6)
+    assert a.seen == [A, A]
+
+
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
 def test_a_release_marks_only_its_own_partition_for_scanning(ordering: int) -> None:
     world, a = one(ordering, world=World({"t": 50}))
