@@ -163,6 +163,23 @@ async def test_first_attempts_get_the_slot_of_a_hanging_call_under_a_rate(monkey
     assert await violations(HANGS_UNDER_A_RATE) == []
 
 
+@pytest.mark.release
+@pytest.mark.xfail(
+    reason="the rates repeat a cycle in which one record is always prefetched behind a hanging call",
+    raises=AssertionError,
+    strict=True,
+)
+async def test_a_healthy_record_gets_a_turn_while_an_endless_retry_hangs_in_each_worker():
+    text = (
+        "7933313340068 start=latest ordering=none payload on_unknown_type=reject retry=endless max_lease=30 "
+        "fair_by=tenant tenant_rate=10/m tenant_concurrency=2 rate_limit=15/m on_replay=function workers=2 "
+        "replay.rate=0.125 hangs parked postponed unknown_type ignores_cancel=hangs leader_dies=before "
+        "start_replay resume_replay delete_group restore_parked=retry recall=erase kill_worker "
+        "keeps=erasing"
+    )
+    assert await violations(text) == []
+
+
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize(
     ("share", "most_rounds"),
