@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from holdfast.client.model.groups import GroupDefinition
+from holdfast.cluster.delivery.group.send.sending import Sending
 from holdfast.cluster.delivery.log import tails
 from holdfast.cluster.levels import LATEST
 from holdfast.storage.damage import DamagedRowError
@@ -44,8 +45,10 @@ def test_the_leader_stops_and_another_broker_serves_the_group(take):
         stage.front.close()
 
 
-@pytest.mark.parametrize("take", [by_stream, by_call])
-def test_a_leader_that_cannot_read_a_partition_stops_and_its_consumer_goes_on(take, monkeypatch):
+@pytest.mark.parametrize(
+    ("take", "way"), [(by_stream, "short_way"), (by_stream, "search"), (by_call, "search")]
+)
+def test_a_leader_that_cannot_read_a_partition_stops_and_its_consumer_goes_on(take, way, monkeypatch):
     stage = Stage(level=LATEST)
     process = stage.program()
     damaged = stage.sim.leader()
@@ -65,9 +68,10 @@ def test_a_leader_that_cannot_read_a_partition_stops_and_its_consumer_goes_on(ta
             waiting = asyncio.create_task(take(bus))
             await asyncio.sleep(1)
             live = stage.front.processes[damaged.node_id].services.node.groups.current.live
-            if take is by_stream:  # The short way meets the damage first, and must leave it to the search.
+            if way == "short_way":  # The short way meets the damage first, and must leave it to the search.
                 monkeypatch.setattr(tails, "read_slice", fetch_at_damage)
             else:
+                monkeypatch.setattr(Sending, "is_simply_waiting", False)
                 monkeypatch.setattr(live, "fetch", fetch_at_damage)
             await bus.publish("t", b"a")
             return [record.value for record in await waiting]
