@@ -459,7 +459,7 @@ GAUGES = (
     _one(
         "holdfast.process.loop_lag",
         "s",
-        "Median time by which the event loop ran a timer late in the last minute; saturated from 0.015",
+        "Median wait of a timer or a member for the event loop in the last minute; saturated from 0.015",
         lambda g: g.loop_lag_s,
     ),
     Gauge(
