@@ -1,5 +1,7 @@
 """The call that moves the leadership causes one election, and reports the broker that has won."""
 
+import asyncio
+
 import pytest
 
 from holdfast.chaos.sim.services import address_of
@@ -109,3 +111,45 @@ def test_each_of_many_calls_changes_the_leader_once(stage):
                 assert stage.sim.leader().engine.status().term == term + 1
 
     stage.run(main(), process)
+
+
+UNAPPLIED_LOG = pytest.mark.xfail(
+    reason="the leader knows what a successor has stored, but not what it has applied", strict=True
+)
+
+
+@pytest.mark.parametrize("has_applied", [True, pytest.param(False, marks=UNAPPLIED_LOG)])
+def test_publishes_hardly_wait_for_a_successor_that_was_behind(stage, monkeypatch, has_applied):
+    sim, process = stage.sim, stage.program()
+    successor = sim.followers()[0]
+
+    def start_with_slow_applies():
+        machine = sim.start(successor.node_id).engine.core.machine
+        apply = machine.apply
+
+        def apply_slowly(*arguments):
+            successor.clock.lag += 0.02
+            return apply(*arguments)
+
+        monkeypatch.setattr(machine, "apply", apply_slowly)
+
+    async def main():
+        async with process.client(OPTIONS) as bus:
+            await bus.create_topic("orders")
+            sim.crash(successor.node_id)
+            for _ in range(200):
+                await bus.publish("orders", b"missed")
+            start_with_slow_applies()
+            committed = sim.leader().engine.status().commit_index
+            while has_applied and successor.engine.status().applied_index < committed:
+                await asyncio.sleep(0.1)
+            transfer = asyncio.create_task(bus.transfer_leadership(successor.node_id, timeout=30))
+            while sim.leader() is not successor:
+                await asyncio.sleep(0.01)
+            began = sim.world.now
+            await bus.publish("orders", b"next")
+            waited = sim.world.now - began
+            assert await transfer == successor.node_id
+            return waited
+
+    assert stage.run(main(), process, 60.0) < 0.5
