@@ -539,7 +539,7 @@ async def change_digest(scene, node_id):
         write_state(store.writer(), topic_id, partition, structs.replace(state, digest=bytes(range(16))))
         store.commit()
     await scene.start(node_id)
-    await eventually(scene.bus.cluster_health, lambda it: it.may_fail == 1)
+    await scene.until_all_answer()
 
 
 async def diverge(scene, node_id):
@@ -550,7 +550,7 @@ async def diverge(scene, node_id):
         topics.take_id(store.writer())
         store.commit()
     await scene.start(node_id)
-    await eventually(scene.bus.cluster_health, lambda it: it.may_fail == 1)
+    await scene.until_all_answer()
     await scene.bus.create_topic("payments")
 
 

@@ -146,6 +146,13 @@ class Scene(AsyncExitStack):
     async def stop(self, node_id):
         await self.brokers.pop(node_id).stop()
 
+    async def until_all_answer(self):
+        """Wait until all three brokers are linked to the leader, and answer the client."""
+        # The client's own channel to a broker can reconnect later than the leader's link does.
+        await eventually(
+            self.bus.cluster_health, lambda it: it.may_fail == 1 and all(b.info for b in it.brokers)
+        )
+
     async def follower(self):
         leader = (await eventually(self.bus.cluster_health, lambda it: it.leader_id)).leader_id
         return max(self.brokers.keys() - {leader})

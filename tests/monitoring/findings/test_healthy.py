@@ -165,8 +165,7 @@ async def a_rolling_restart_of_brokers(scene):
         await scene.watch(0.5)
         await scene.start(node_id)
         await until_all_vote(list(scene.brokers.values()))
-        # The client's own channel to the broker can reconnect later than the leader's link does.
-        await eventually(bus.cluster_health, lambda it: it.may_fail == 1 and all(b.info for b in it.brokers))
+        await scene.until_all_answer()
         scene.undiscovered = set()
     await stay_healthy(scene, 3)
 
