@@ -317,7 +317,9 @@ async def _service(scene: Scene, database: postgres.Postgres) -> AsyncIterator[_
     async with AsyncExitStack() as stack:
         # The path of a socket must be short.
         socket = f"{stack.enter_context(tempfile.TemporaryDirectory())}/api"
-        transport = httpx.AsyncHTTPTransport(uds=socket, retries=3)
+        # Uvicorn and HTTPX both drop an idle connection after 5 s, so a request on a kept one could be lost.
+        limits = httpx.Limits(max_keepalive_connections=0)
+        transport = httpx.AsyncHTTPTransport(uds=socket, retries=3, limits=limits)
         web = httpx.AsyncClient(transport=transport, base_url="http://api", timeout=STALL_SECONDS)
         await stack.enter_async_context(web)
         service = _Service(scene, database, web, socket)
