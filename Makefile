@@ -115,7 +115,7 @@ durations: $(READY) ### record each test file's time in the last whole `make tes
 	$(BIN)/python -m tests.support.durations $(DURATIONS)/test-slow-*.json $(DURATIONS)/test-quick.json
 
 test-secure: $(COMPLETE) ### the tests of real brokers, with certificates and permissions for all
-	$(BIN)/python -m pytest --secure -n $(WORKERS) $(PYTEST_ARGS) tests/*/e2e
+	$(BIN)/python -m pytest --secure -n $(WORKERS) -m "not alone" $(PYTEST_ARGS) tests/*/e2e
 
 check: lint types ## lint, format, import rules, generated code, types
 
