@@ -114,7 +114,9 @@ def test_each_of_many_calls_changes_the_leader_once(stage):
 
 
 UNAPPLIED_LOG = pytest.mark.xfail(
-    reason="the leader knows what a successor has stored, but not what it has applied", strict=True
+    reason="the leader knows what a successor has stored, but not what it has applied",
+    raises=AssertionError,
+    strict=True,
 )
 
 
@@ -149,7 +151,9 @@ def test_publishes_hardly_wait_for_a_successor_that_was_behind(stage, monkeypatc
             began = sim.world.now
             await bus.publish("orders", b"next")
             waited = sim.world.now - began
-            assert await transfer == successor.node_id
+            # A failed assertion would count as the known failure.
+            if await transfer != successor.node_id:
+                pytest.fail("the transfer names another leader")
             return waited
 
     assert stage.run(main(), process, 60.0) < 0.5
