@@ -64,6 +64,19 @@ def test_a_failed_trial_doubles_the_pause_up_to_five_minutes() -> None:
     assert rests == [15.0, 30.0, 60.0, 120.0, 240.0, MAX_REST, MAX_REST]
 
 
+def test_a_failed_retry_resets_the_pause_for_new_records_but_not_for_retries() -> None:
+    circuit = opened(0.0, rest=15.0)
+    assert circuit.tick(15.0)
+    assert circuit.failed(15.0)
+    assert circuit.tick(45.0)
+    assert circuit.failed(45.0, is_retry=True)
+    assert not circuit.tick(59.9)
+    assert circuit.tick(60.0)
+    assert circuit.defer_retry(104.9)
+    assert circuit.tick(105.0)
+    assert not circuit.defer_retry(105.0)
+
+
 def test_a_success_resets_the_pause() -> None:
     circuit = opened(0.0, rest=15.0)
     assert circuit.tick(15.0)

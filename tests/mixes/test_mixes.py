@@ -134,6 +134,8 @@ FOUND = {
     "prefetch=least payload on_unknown_type=reject retry=endless dead_letter ack_timeout=5 max_retrying=2 "
     "where on_filter_error=dead_letter fair_by=tenant tenant_concurrency=1 on_replay=run flaky "
     "fails_slowly parked unknown_type start_replay pause_replay retry_record resolve_records deploy",
+    "a breaker keeps its doubled rest": "8891737530101 breaker on_replay=function fails start_replay "
+    "pause_replay seek_group=undone",
 }
 
 

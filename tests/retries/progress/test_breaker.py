@@ -81,3 +81,17 @@ async def test_after_an_outage_the_trial_is_the_retry_that_failed_least(fair_by:
             await bus.advance(35 if number == 9 else 0)
         await bus.advance(25)
         assert handled.count(b"victim") == 2
+
+
+async def test_a_new_record_waits_only_one_rest_once_the_trials_are_retries() -> None:
+    async with TestBus() as bus:
+        handled = start(bus, breaker=Breaker(failures=2, rest=15))
+        for number in range(6):
+            await bus.publish("t", b"bad", str(number))
+        # Four new records fail their trials, which doubles the pause to 240 s. The next trial is a retry.
+        while max(bus.attempts("g"), default=0) < 2:
+            await bus.advance(1)
+        assert bus.attempts("g") == [1] * 6 + [2]
+        await bus.publish("t", b"good", "new")
+        await bus.advance(15 + runner.SWEEP)
+        assert len(handled) == 1

@@ -30,7 +30,8 @@ class Breaker:
             count. A failed retry does not count if later records have succeeded.
         within: the seconds within which these failures must occur. By default, they may take any time.
         rest: the seconds until the handler gets one trial record. Each failed trial doubles the pause, up to
-            five minutes. If the trial record was a retry, only the pause for retries doubles.
+            five minutes. If the trial record was a retry, only the pause for retries doubles, and a new
+            record again waits only ``rest``.
 
     Raises:
         InvalidArgumentError: a number is out of range.
@@ -80,8 +81,8 @@ class Circuit:
             return False
         if self.state is CircuitState.HALF_OPEN:
             self._retry_rest = doubled(self._retry_rest, MAX_REST)
-            if not is_retry:
-                self._rest = doubled(self._rest, MAX_REST)
+            # A retry is on trial only if no new record waits, so the series of failing new records is over.
+            self._rest = self._settings.rest if is_retry else doubled(self._rest, MAX_REST)
             self._open(now)
             return True
         self._failed.append(now)
