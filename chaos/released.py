@@ -36,8 +36,10 @@ FIRST_STABLE = "cd2dda07"
 TENTH_LEVEL = "8282c00b"
 #: Release 1.2, whose newest feature level is 11: its clients, wire and data are kept working.
 ELEVENTH_LEVEL = "8cd7f031"
+#: Release 1.3, whose newest feature level is 11 too: its clients, wire and data are kept working.
+RELEASE_1_3 = "66a49ea1"
 #: The release that benchmarks and `buf breaking` compare this checkout with. Both may have the same level.
-LAST_RELEASE = ELEVENTH_LEVEL
+LAST_RELEASE = RELEASE_1_3
 #: For each released feature level, the last release whose newest level it is.
 OF_LEVEL = {
     1: FIRST_RELEASE,
@@ -50,10 +52,12 @@ OF_LEVEL = {
     8: EIGHTH_LEVEL,
     9: FIRST_STABLE,
     10: TENTH_LEVEL,
-    11: ELEVENTH_LEVEL,
+    11: RELEASE_1_3,
 }
 #: The newest feature level of every release, in the order of the levels.
-LEVEL_OF = {commit: level for level, commit in sorted([*OF_LEVEL.items(), (9, NINTH_LEVEL)])}
+LEVEL_OF = {
+    commit: level for level, commit in sorted([*OF_LEVEL.items(), (9, NINTH_LEVEL), (11, ELEVENTH_LEVEL)])
+}
 
 _ROOT = Path(__file__).resolve().parents[1]
 

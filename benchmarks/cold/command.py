@@ -35,6 +35,7 @@ _VERSIONS = {
     "1.0": released.FIRST_STABLE,
     "1.1": released.TENTH_LEVEL,
     "1.2": released.ELEVENTH_LEVEL,
+    "1.3": released.RELEASE_1_3,
     "checkout": None,
 }
 OPTIONS = (

@@ -29,6 +29,7 @@ SUBJECTS = {
     "operate/kubernetes.md": ["Secret", "overlay", "--replicas"],
     "operate/monitoring.md": ["holdfast:group_allowed_delay_seconds"],
     "operate/on-call.md": ["HoldfastNoLeader"],
+    "operate/refill.md": ["# Refill a diverged broker"],
     "operate/security.md": ["holdfast context add"],
     "reference/conformance.md": ["holdfast.chaos.drills clients"],
     "reference/grpc.md": ["## Publishing", "## Errors"],

@@ -24,7 +24,14 @@ def values_at(broker):
 @pytest.mark.timeout(240)
 @pytest.mark.usefixtures("released_tree")
 @pytest.mark.parametrize(
-    "release", [released.FIFTH_LEVEL, released.FIRST_STABLE, released.TENTH_LEVEL, released.LAST_RELEASE]
+    "release",
+    [
+        released.FIFTH_LEVEL,
+        released.FIRST_STABLE,
+        released.TENTH_LEVEL,
+        released.ELEVENTH_LEVEL,
+        released.LAST_RELEASE,
+    ],
 )
 def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path, release):
     old, folder, kept = released.source(release), tmp_path / "archive", []

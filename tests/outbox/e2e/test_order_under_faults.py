@@ -124,7 +124,12 @@ def expected(rows, key, strict_order):
 
 @pytest.mark.release(but=["current"])
 @pytest.mark.parametrize(
-    "endpoints", ["current", *(it for level, it in released.OF_LEVEL.items() if level >= 9)], indirect=True
+    "endpoints",
+    [
+        "current",
+        *(it for it, level in released.LEVEL_OF.items() if level >= 9 and it != released.NINTH_LEVEL),
+    ],
+    indirect=True,
 )
 @settings(max_examples=20)
 @given(

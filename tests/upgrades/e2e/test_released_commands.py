@@ -164,7 +164,9 @@ def run_script(cluster, folder, tree):
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("release", [released.FIRST_STABLE, released.TENTH_LEVEL, released.LAST_RELEASE])
+@pytest.mark.parametrize(
+    "release", [released.FIRST_STABLE, released.TENTH_LEVEL, released.ELEVENTH_LEVEL, released.LAST_RELEASE]
+)
 def test_commands_keep_their_exit_statuses_and_json_fields(tmp_path, release):
     runs = []
     with ExitStack() as clusters, ThreadPoolExecutor() as threads:

@@ -183,7 +183,14 @@ async def test_brokers_are_upgraded_one_by_one_and_back(
 @pytest.mark.release
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize(
-    "commit", [released.NINTH_LEVEL, released.FIRST_STABLE, released.TENTH_LEVEL, released.LAST_RELEASE]
+    "commit",
+    [
+        released.NINTH_LEVEL,
+        released.FIRST_STABLE,
+        released.TENTH_LEVEL,
+        released.ELEVENTH_LEVEL,
+        released.LAST_RELEASE,
+    ],
 )
 async def test_a_secure_cluster_is_rolled_back_after_all_brokers_were_upgraded(
     tmp_path: Path, draw: random.Random, commit: str
