@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from holdfast.cluster.results import NamedRecords
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_rules import FlowEdit, Range, check_room, open_flow, ranges_of
 from holdfast.cluster.state.settle import add_state, check_size, find_group, note_discarded
@@ -48,13 +49,14 @@ def restore(context: EntryContext, op: log_pb2.RestoreOp) -> log_pb2.OpResult:
             metadata={"limit": str(limits.max_settle_runs)},
         )
     check_room(context, [edit for edit in edits if edit is not None])
-    if any(taken):
-        context.groups_changed.add(op.group)
     result = log_pb2.OpResult(more=search.stopped)
     result.settle.SetInParent()
     for wanted, edit, offsets in zip(op.flows, edits, taken, strict=True):
         if edit is not None:
             edit.write()
+            if offsets:
+                named = NamedRecords(op.group, edit.topic.id, edit.partition, tuple(offsets))
+                context.groups_changed.add(named)
             if op.settle and offsets and context.level >= CAVEATS.level:
                 note_discarded(context, edit, offsets[0], offsets[-1] + 1)
         add_state(result.settle, wanted, edit, offsets)

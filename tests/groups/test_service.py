@@ -284,7 +284,7 @@ async def test_restoring_parked_records_notifies_the_coordinator() -> None:
 
         # Twice the same, and some that are not parked: they are left alone.
         assert await restore(place(3), place(2), place(3), place(4), place(1, 1)) == 3
-        assert told == [{"g"}]
+        assert told == [{("g", 1, 0, (2, 3)), ("g", 1, 1, (1,))}]
         assert await parked(served) == [(0, 5), (0, 9), (1, 0)]
         page = await served.groups.ListRetries(groups_pb2.ListRetriesRequest(group="g"))
         due = {retry.place.offset: retry.due_us for retry in page.retries if not retry.parked}

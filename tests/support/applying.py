@@ -100,7 +100,8 @@ class Follower:
             [_without_text(result) for result in applied.results],
             sorted(applied.touched),
             applied.topics_changed,
-            sorted(map(str, applied.groups_changed)),
+            # Releases differ in how exactly they tell their own leader what has changed in a group.
+            sorted({each if isinstance(each, str) else each.group for each in applied.groups_changed}),
             [(*place, rows.get(place)) for place in changed],
         )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from holdfast.cluster.results import NamedRecords
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.storage import flows
 from holdfast.storage.flows import FlowRow
@@ -111,9 +112,11 @@ def test_a_restore_scans_a_bounded_number_of_rows() -> None:
     replica.do(restore("g", flow(runs=[4, 100 - 4])))
 
 
-def test_a_restore_idempotency_entries_its_group_as_changed(replica: Replica) -> None:
+@pytest.mark.parametrize("discard", [False, True])
+def test_a_restore_names_its_records_so_that_the_leader_reloads_no_others(replica, discard) -> None:
     assert replica.run(restore("g", flow(runs=[1, 1]))).groups_changed == set()  # nothing there is parked
-    assert replica.run(restore("g", flow(runs=[2, 1]))).groups_changed == {"g"}
+    applied = replica.run(restore("g", flow(runs=[1, 4]), flow(1, 1, runs=[0, 9]), discard=discard))
+    assert applied.groups_changed == {NamedRecords("g", 1, 0, (2, 4))}
 
 
 def test_invalid_restores_are_refused(replica: Replica) -> None:
