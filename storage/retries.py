@@ -40,6 +40,10 @@ class State(IntEnum):
     SUSPECT = 4  # Members died with the record, so it is delivered with few other suspects, or alone.
 
 
+#: A lookup here takes a tenth of the time of calling ``State``.
+_STATES = {state.value: state for state in State}
+
+
 class RetryRow(msgspec.Struct, frozen=True):
     """Holds the retry state of one record."""
 
@@ -56,6 +60,19 @@ class RetryRow(msgspec.Struct, frozen=True):
     # alone in its process.
     width: int = 0
     is_postponed: bool = False  # The member asked for a wait, as ``RetryLater`` does.
+
+
+class RetryHead(msgspec.Struct, frozen=True, gc=False):
+    """Holds the numbers of a ``RetryRow`` without its texts, which take most of the time to decode."""
+
+    attempts: int
+    losses: int
+    state: State
+    due_us: int
+    first_failed_us: int
+    queue_id: int = 0
+    width: int = 0
+    is_postponed: bool = False
 
 
 def cut(error: str, max_bytes: int = MAX_ERROR_BYTES) -> str:
@@ -103,6 +120,12 @@ def scan(r: Reader, flow: bytes, start: int = 0, end: int | None = None) -> Iter
         yield _OFFSET.unpack_from(key, len(flow))[0], _decode(value)
 
 
+def scan_heads(r: Reader, flow: bytes, start: int = 0) -> Iterator[tuple[int, RetryHead]]:
+    """Yield what ``scan`` yields from ``start`` on, but without errors and tracebacks."""
+    for key, value in r.scan(Table.RETRIES, flow + _OFFSET.pack(start), flow_keys.after(flow)):
+        yield _OFFSET.unpack_from(key, len(flow))[0], _decode_head(value)
+
+
 def offsets(r: Reader, flow: bytes, start: int, end: int) -> Iterator[int]:
     """Yield the offsets of the rows of a flow with ``start <= offset < end``, ascending."""
     for key in r.scan_keys(Table.RETRIES, flow + _OFFSET.pack(start), flow + _OFFSET.pack(end)):
@@ -135,6 +158,14 @@ def drop(w: Writer, flow: bytes, limit: int, below: int | None = None) -> int:
 def count(r: Reader) -> int:
     """Count the retry rows of all groups."""
     return r.count(Table.RETRIES)
+
+
+def _decode_head(value: bytes) -> RetryHead:
+    attempts, losses, code, due, first, queue_id, _ = _ROW.unpack_from(value)
+    state = _STATES.get(code & ~_POSTPONED) or State(code & ~_POSTPONED)
+    # A width lies behind the texts, and only a suspect has one.
+    width = _decode(value).width if state is State.SUSPECT else 0
+    return RetryHead(attempts, losses, state, due, first, queue_id, width, code >= _POSTPONED)
 
 
 def _decode(value: bytes) -> RetryRow:

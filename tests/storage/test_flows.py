@@ -8,6 +8,7 @@ from itertools import pairwise
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import asdict, replace
 
 from holdfast.errors import StorageError
 from holdfast.storage import (
@@ -93,6 +94,17 @@ def test_a_retry_row_round_trips_except_for_truncated_errors(row: retries.RetryR
     assert all(len(text.encode()) <= retries.MAX_ERROR_BYTES for _, text in found.errors)
     (value,) = (v for _, v in w.scan(Table.RETRIES))
     assert len(value) <= 1_100
+
+
+@given(rows, st.integers(0, 64))
+def test_the_head_of_a_retry_row_has_its_numbers(row, width):
+    row = replace(row, width=width * (row.state is retries.State.SUSPECT), is_postponed=width % 2 == 0)
+    w = MemoryStore().writer()
+    for offset in (3, 7):
+        retries.write(w, b"f", offset, row)
+    ((offset, head),) = retries.scan_heads(w, b"f", 4)
+    assert offset == 7
+    assert asdict(head).items() <= asdict(row).items()
 
 
 def test_counts_of_a_retry_stay_within_their_field() -> None:
