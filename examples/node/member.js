@@ -161,13 +161,15 @@ class Member {
   }
 
   // Lists the held records of each partition as runs: so many offsets to skip, then one to include.
+  // `attempts` tells the broker which delivery of each record this member holds.
   #holding() {
     const partitions = new Map();
     const records = [...this.#held.values()].map((held) => held.record).sort((a, b) => a.offset - b.offset);
-    for (const { topic, partition, offset } of records) {
+    for (const { topic, partition, offset, attempts } of records) {
       const name = partitionOf({ topic, partition });
-      const entry = partitions.get(name) ?? { topic, partition, base: offset, runs: [], next: offset };
+      const entry = partitions.get(name) ?? { topic, partition, base: offset, runs: [], attempts: [], next: offset };
       entry.runs.push(offset - entry.next, 1);
+      entry.attempts.push(attempts);
       entry.next = offset + 1;
       partitions.set(name, entry);
     }

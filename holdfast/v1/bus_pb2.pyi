@@ -600,16 +600,18 @@ class ReplayOffer(_message.Message):
     def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., rate: _Optional[float] = ...) -> None: ...
 
 class Holding(_message.Message):
-    __slots__ = ("topic", "partition", "base", "runs")
+    __slots__ = ("topic", "partition", "base", "runs", "attempts")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BASE_FIELD_NUMBER: _ClassVar[int]
     RUNS_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     base: int
     runs: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ...) -> None: ...
+    attempts: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., base: _Optional[int] = ..., runs: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
     __slots__ = ()

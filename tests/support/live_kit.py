@@ -371,14 +371,15 @@ class Client:
         if connect:
             self.connect()
 
-    def connect(self, holding: Iterable[Place] = ()) -> None:
-        """A new stream."""
+    def connect(self, holding: Iterable[Place] = (), charged: int | None = None) -> None:
+        """A new stream. With ``charged``, each claim names that many earlier attempts."""
         start = bus_pb2.SubscribeStart(group=GROUP, protocol=2, member_id=self.member, **self.start)
         held = sorted(holding)
         for topic, partition in dict.fromkeys(place[:2] for place in held):
             at = [place[2] for place in held if place[:2] == (topic, partition)]
             base, runs = runs_of_ranges(ranges_from(at))
-            start.holding.add(topic=topic, partition=partition, base=base, runs=runs)
+            attempts = [] if charged is None else [charged] * len(at)
+            start.holding.add(topic=topic, partition=partition, base=base, runs=runs, attempts=attempts)
         self.handed = {}
         self.slots, self.error, self.welcome = {}, None, None
         hello = check_start(start, max_credits=self.world.settings.max_credits)

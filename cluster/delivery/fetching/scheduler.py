@@ -7,7 +7,7 @@ Suspects, records that may have killed members, go before all of them, as far as
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from holdfast.cluster.delivery.fetching.delivering import Delivering
@@ -169,12 +169,13 @@ def take_up(
     ahead: int | None = None,
     effort: Effort | None = None,
     is_gathering: bool = False,
+    attempts: Mapping[int, int] | None = None,
 ) -> list[Range]:
     """Lease to a reconnected member the records that it claims to work on; return those it keeps.
 
-    ``Flow.hold`` decides. Claims beyond the end of the log are ignored. They are not checked against
-    ``max_unacked``: an earlier leader moved its floor with every ack, ahead of the log, and delivered records
-    accordingly.
+    ``Flow.hold`` decides. Claims beyond the end of the log are ignored, and so are claims of attempts that
+    are over. Claims are not checked against ``max_unacked``: an earlier leader moved its floor with every
+    ack, ahead of the log, and delivered records accordingly.
 
     Args:
         ahead: how far from the floor records can be settled. After a seek of the group, a member may
@@ -182,6 +183,7 @@ def take_up(
         effort: shared by all partitions of a hello; with None, this partition gets a full budget.
         is_gathering: this leader has delivered nothing yet, so no key is taken. The member then also keeps
             the records whose keys have yet to be loaded.
+        attempts: the attempts that the claims name; see ``Held``.
 
     Raises:
         DamagedRowError: a batch is damaged on this node; nothing was done.
@@ -193,7 +195,7 @@ def take_up(
     low = max(flow.window.floor, state.start_offset)
     top = state.next_offset if ahead is None else min(state.next_offset, low + ahead)
     clipped = [(max(first, low), min(end, top, flow.stop)) for first, end in ranges]
-    wanted = [(first, end) for first, end in clipped if first < end]
+    wanted = list(flow.retrying.claimable(clipped, attempts, stamp_us))
     effort = effort or Effort()
     queue_ids: dict[int, int] = {}
     columns: Columns | None = None
@@ -221,4 +223,4 @@ def take_up(
             elif is_gathering:
                 queue_ids[offset] = 0
                 flow.unknown_keys.add(offset)
-    return flow.hold(holder, wanted, queue_ids, stamp_us, before)
+    return flow.hold(holder, wanted, queue_ids, before)

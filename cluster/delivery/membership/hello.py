@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from itertools import chain, starmap
+from operator import itemgetter
 
 import msgspec
 
 from holdfast.cluster.group_definition import DAY_MS, MAX_TOPICS, Definition, check_filter, sources_of
 from holdfast.cluster.names import ReplayId, check_name, check_replay_name
-from holdfast.common.offset_runs import ranges_of
+from holdfast.common.offset_runs import Range, count, ranges_of
 from holdfast.errors import InvalidArgumentError, LimitExceededError, ProtocolVersionError
 from holdfast.settings.groups import MAX_HANDLER_NAMES
 from holdfast.storage.group_members import MAX_MEMBER_BYTES, cut_name
@@ -38,6 +41,9 @@ class Held(msgspec.Struct, frozen=True):
     topic: str
     partition: int
     ranges: tuple[tuple[int, int], ...]
+    #: The attempts that were charged before each claimed delivery, by offset and without the zeros. This is
+    #: None if the client names no attempts.
+    attempts: dict[int, int] | None = None
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True):
@@ -253,8 +259,22 @@ def _holding(start: bus_pb2.SubscribeStart) -> tuple[Held, ...]:
         left -= sum(end - first for first, end in ranges)
         if left < 0:
             raise _invalid("holding", f"are more than {MAX_HOLDING} records")
-        found.append(Held(each.topic, each.partition, tuple(ranges)))
+        found.append(Held(each.topic, each.partition, tuple(ranges), _attempts(each.attempts, ranges)))
     return tuple(found)
+
+
+def _attempts(named: Sequence[int], ranges: Sequence[Range]) -> dict[int, int] | None:
+    """Decode the attempts that the claims of one partition name.
+
+    Raises:
+        InvalidArgumentError: some claims name an attempt, and others do not.
+    """
+    if not named:
+        return None
+    if len(named) != count(ranges):
+        raise _invalid("holding", f"has {len(named)} attempts for {count(ranges)} records of a partition")
+    offsets = chain.from_iterable(starmap(range, ranges))
+    return dict(filter(itemgetter(1), zip(offsets, named, strict=True)))
 
 
 def _invalid(field: str, what: str) -> InvalidArgumentError:

@@ -421,13 +421,12 @@ class FairFlow(KeyedFlow):
         holder: Holder,
         ranges: Iterable[Range],
         new: Mapping[int, int],
-        stamp_us: int,
         before: Holder | None = None,
     ) -> list[Range]:
         """Lease claimed records to a reconnected member, then forget the tenants noted by ``meet``."""
         self._ahead = None
         try:
-            return super().hold(holder, ranges, new, stamp_us, before)
+            return super().hold(holder, ranges, new, before)
         finally:
             self.leases.met.clear()
 

@@ -239,7 +239,6 @@ class Flow(FlowRows):
         holder: Holder,
         ranges: Iterable[Range],
         new: Mapping[int, int],
-        stamp_us: int,
         before: Holder | None = None,
     ) -> list[Range]:
         """Lease claimed records to a reconnected member, under lease 0; return the ranges that it keeps.
@@ -247,7 +246,7 @@ class Flow(FlowRows):
         The member keeps the records of its previous stream, and those that nobody has been sent since.
 
         Args:
-            ranges: the claimed offsets, which ``scheduler.take_up`` has clipped to the end of the log.
+            ranges: the claimed offsets that ``scheduler.take_up`` has found in the log, and not outdated.
             new: the key queue id of each claimed offset that the cursor has not reached, in ascending order.
             before: the holder of the member's previous stream, if this leader knew it.
         """
@@ -261,11 +260,11 @@ class Flow(FlowRows):
                     kept.append((it.first, it.end))
                     holder.alone, holder.is_isolated = before.alone, before.is_isolated
         for offset, queue_id in new.items():
-            row = self.retrying.get(offset)
-            if self.leases.at(offset) is not None or (row is not None and not row.is_due(stamp_us)):
+            if self.leases.at(offset) is not None:
                 continue
             it = Lease(holder, offset, offset + 1, 0, queue_id)
             if self._may_hold(it):
+                row = self.retrying.get(offset)
                 self.leases.restore(it)
                 self.seen = max(self.seen, offset + 1)
                 holder.alone |= row is not None and row.state == State.SUSPECT and row.width <= 1

@@ -114,15 +114,14 @@ class OrderedFlow(RunFlow):
         holder: Holder,
         ranges: Iterable[Range],
         new: Mapping[int, int],
-        stamp_us: int,
         before: Holder | None = None,
     ) -> list[Range]:
         """Lease claimed records to a reconnected member, but none behind a record that has to wait.
 
-        They would be handled out of order. The previous leader may have thought that record due, by a clock
-        that was ahead of this one's. Records behind an undecided transaction are left out too: if it fails,
-        the member no longer has its records, and would not know to drop the later ones. The same holds
-        behind a record that the member does not claim, even if its previous stream had both.
+        They would be handled out of order. A record has to wait if its claimed attempt has failed, for
+        example. Records behind an undecided transaction are left out too: if it fails, the member no longer
+        has its records, and would not know to drop the later ones. The same holds behind a record that the
+        member does not claim, even if its previous stream had both.
         """
         stop = min((it.first for to in self._transactions for it in self.leases.of(to)), default=_LAST)
         ranges = list(ranges)
@@ -135,7 +134,7 @@ class OrderedFlow(RunFlow):
         ranges = [(first, min(end, stop)) for first, end in ranges if first < stop]
         new = {offset: queue_id for offset, queue_id in new.items() if offset < stop}
         self._held_below = self.cursor
-        return super().hold(holder, ranges, new, stamp_us, before)
+        return super().hold(holder, ranges, new, before)
 
     def _may_hold(self, lease: Lease) -> bool:
         at = self.window.next_open(self._held_below)

@@ -7,11 +7,12 @@ new leader that lagged lost its redelivery counts (nats-server issue 6698).
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from heapq import heapify, heappop, heappush
 
 import msgspec
 
+from holdfast.common.offset_runs import Range
 from holdfast.storage.retries import RetryRow, State
 
 
@@ -42,6 +43,21 @@ class Retry(msgspec.Struct):
     def is_due(self, stamp_us: int) -> bool:
         """Tell whether the record is due, and neither parked nor waiting for a charge to be stored."""
         return not self.charged and not self.parked and self.due_us <= stamp_us
+
+    def may_be_running(self, attempts: int | None, stamp_us: int) -> bool:
+        """Tell whether a claimed delivery of the record can still lack an outcome.
+
+        For example, the row counts one attempt. A claim that names no earlier attempt is for the call that
+        has failed, and its member would report that failure again. A claim that names one is for the retry,
+        even if the retry is not due yet by this leader's clock.
+
+        Args:
+            attempts: the attempts that were charged before the claimed delivery. They can exceed the row's,
+                because an operator can reset those. If the claim names none, the clock decides.
+        """
+        if attempts is None:
+            return self.is_due(stamp_us)
+        return not self.charged and not self.parked and attempts >= self.attempts
 
 
 class Retrying:
@@ -139,6 +155,21 @@ class Retrying:
     def within(self, first: int, end: int) -> list[int]:
         """Return the failed offsets from ``first`` up to, not including, ``end``."""
         return self._offsets[bisect_left(self._offsets, first) : bisect_left(self._offsets, end)]
+
+    def claimable(
+        self, claims: Iterable[Range], attempts: Mapping[int, int] | None, stamp_us: int
+    ) -> Iterator[Range]:
+        """Yield the claimed ranges without the records whose claimed attempt is over; see ``Held``."""
+        for first, end in claims:
+            start = first
+            for offset in self.within(first, end):
+                named = None if attempts is None else attempts.get(offset, 0)
+                if not self._rows[offset].may_be_running(named, stamp_us):
+                    if start < offset:
+                        yield start, offset
+                    start = offset + 1
+            if start < end:
+                yield start, end
 
     def exhausted(self, offset: int) -> bool:
         """Tell whether a record has used all its attempts and has to become a dead letter."""

@@ -24,13 +24,15 @@ class Delivered:
         make: builds the records. It is called at most once.
     """
 
-    __slots__ = ("_records", "append_times", "offsets", "topic")
+    __slots__ = ("_records", "append_times", "charged", "offsets", "topic")
 
     def __init__(
         self, topic: str, offsets: Sequence[int], times: Sequence[int], make: Callable[[], Iterable[Record]]
     ) -> None:
         self.topic, self.offsets, self.append_times = topic, offsets, times
         self._records: list[Record] | Callable[[], Iterable[Record]] = make
+        #: The attempts that the group has charged for each record. This is empty if it has charged none.
+        self.charged: Sequence[int] = ()
 
     @property
     def records(self) -> list[Record]:
@@ -95,7 +97,9 @@ def from_sparse(
         )
         return map(make_record, fields)
 
-    return Delivered(partition_id[0], offsets, append_times, make)
+    delivered = Delivered(partition_id[0], offsets, append_times, make)
+    delivered.charged = sparse.attempts[:]
+    return delivered
 
 
 def _append_times(sparse: bus_pb2.SparseBatch, count: int) -> Sequence[int]:

@@ -300,7 +300,11 @@ class InFlightRecords:
         claims = []
         for (topic, number), offsets in self.claims().items():
             base, runs = runs_of(offsets)
-            claims.append(bus_pb2.Holding(topic=topic, partition=number, base=base, runs=runs))
+            holds = self.partitions[topic, number].records
+            charged = [holds[at].ticket.charged((topic, number), at) for at in offsets]
+            claims.append(
+                bus_pb2.Holding(topic=topic, partition=number, base=base, runs=runs, attempts=charged)
+            )
         return claims
 
     def claims(self) -> Mapping[PartitionId, list[int]]:

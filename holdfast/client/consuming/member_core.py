@@ -658,6 +658,8 @@ class MemberCore:
             self.decisions.append(Signal.FLUSH_SOON)
         else:
             self.queue.append((partition, waiting, begun, delivered))
+            if delivered.charged:
+                waiting.ticket.note_charged(partition.id, delivered.offsets, delivered.charged)
 
     def _confirmed(self, settled: bus_pb2.Settled) -> None:
         self.decisions.append(Signal.PROGRESS)

@@ -77,6 +77,17 @@ class Ticket:
     #: The append times of each batch. After a restore, they show whether a copied record, which lacks its
     #: delivery's number, belongs to this delivery.
     append_times: list[Sequence[int]] = field(default_factory=list)
+    #: The attempts that the group had charged for the delivery's retries, by partition and offset.
+    _charged: dict[tuple[PartitionId, int], int] | None = None
+
+    def note_charged(self, partition: PartitionId, offsets: Sequence[int], charged: Sequence[int]) -> None:
+        """Remember the attempts that were charged before this delivery, because a claim names them."""
+        self._charged = self._charged or {}
+        self._charged.update(((partition, at), n) for at, n in zip(offsets, charged, strict=True) if n)
+
+    def charged(self, partition: PartitionId, offset: int) -> int:
+        """Return the attempts that were charged for a record before this delivery."""
+        return self._charged.get((partition, offset), 0) if self._charged else 0
 
 
 @dataclass(slots=True, eq=False)

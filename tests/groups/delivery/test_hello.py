@@ -49,6 +49,8 @@ def test_given_fields_are_parsed() -> None:
         ("topics", {"topics": ["a b"]}),
         ("topics", {"topics": ["a"], "definition": bus_pb2.GroupDefinition(topics=["b"])}),
         ("holding", {"holding": [bus_pb2.Holding(topic="t", runs=[0, MAX_HOLDING + 1])]}),
+        ("holding", {"holding": [bus_pb2.Holding(topic="t", runs=[0, 2], attempts=[1])]}),
+        ("holding", {"holding": [bus_pb2.Holding(topic="t", runs=[0, 2], attempts=[1, 0, 0])]}),
         ("holding", {"holding": [bus_pb2.Holding(topic="t")] * (MAX_HELD_PARTITIONS + 1)}),
         ("holding", {"holding": [bus_pb2.Holding(topic="t", runs=[0, 0] * (MAX_HOLDING + 1))]}),
         ("topics", {"topics": [f"t{n}" for n in range(MAX_TOPICS + 1)]}),

@@ -1413,20 +1413,54 @@ def test_claims_behind_a_record_that_is_not_due_at_the_new_leader_are_dropped() 
     assert a.seen[6:] == places
 
 
-@pytest.mark.xfail(
-    reason="a claim names no attempt, so only the clock tells it from a stale one", strict=True
-)
-def test_a_member_keeps_its_running_retry_although_the_new_leader_has_an_earlier_time() -> None:
-    world, a = one(KEY)
+@pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
+def test_a_member_keeps_its_running_retry_although_the_new_leader_has_an_earlier_time(ordering: int) -> None:
+    world, a = one(ordering)
     world.publish("t", 0, b"k")
     world.run()
     a.nack(A, delay_ms=5_000)
     world.advance(6)
     world.now -= 4
     world.lead()
-    a.connect([A])
+    a.connect([A], charged=1)
     world.advance(6)
     assert a.seen == [A, A]
+
+
+@pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
+def test_a_member_cannot_claim_an_attempt_whose_failure_is_stored(ordering: int) -> None:
+    """The member would repeat its unconfirmed nack, and one call would cost two attempts."""
+    world, a = one(ordering)
+    world.publish("t", 0, b"k")
+    world.run()
+    a.nack(A, delay_ms=1_000)
+    world.advance(0.5)
+    world.now += 2
+    world.lead()
+    a.connect([A], charged=0)
+    world.advance(1)
+    assert a.welcome is not None
+    assert not a.welcome.kept
+    assert a.seen == [A, A]
+
+
+@pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])
+@pytest.mark.parametrize(("charged", "is_kept"), [(0, False), (1, True), (None, True)])
+def test_the_same_leader_lets_a_member_keep_only_the_attempt_that_it_has_leased(
+    ordering: int, charged: int | None, is_kept: bool
+) -> None:
+    """With no earlier attempt, the member has missed both the answer to its nack and the retry."""
+    world, a = one(ordering)
+    world.publish("t", 0, b"k")
+    world.run()
+    a.nack(A, delay_ms=10)
+    world.advance(0.5)
+    assert a.seen == [A, A]
+    a.connect([A], charged=charged)
+    world.advance(1)
+    assert a.welcome is not None
+    assert (bool(a.welcome.kept), len(a.seen)) == (is_kept, 2 if is_kept else 3)
+    assert world.retries()[0].attempts == 1
 
 
 @pytest.mark.parametrize("ordering", [PARTITION, KEY, NONE])

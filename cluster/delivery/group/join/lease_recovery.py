@@ -185,4 +185,5 @@ def _hold(
         ahead=context.limits.max_settled_ahead,
         effort=effort,
         is_gathering=is_gathering,
+        attempts=held.attempts,
     )
