@@ -74,6 +74,7 @@ class _Snapshot:
     def __enter__(self) -> Reader:
         side = self._store._enter()
         self._environment = environment = side.environment
+        retry_mark = side.retry_cache.mark
         try:
             overlay = self._begin(side)
         except lmdb.Error as error:
@@ -85,7 +86,7 @@ class _Snapshot:
         self.base = View(self._txn, environment, buffers=self._buffers)
         version = overlay.version
         view: Reader = OverlaidView(self.base, overlay, version) if version else self.base
-        view.chunks, view.on_cold = self._store.chunks, self._store.on_cold
+        view.chunks, view.on_cold, view.retry_mark = self._store.chunks, self._store.on_cold, retry_mark
         return view
 
     def _begin(self, side: WriteSide) -> Overlay:

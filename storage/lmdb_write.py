@@ -18,6 +18,7 @@ from holdfast.storage.environment import DAMAGE, Environment
 from holdfast.storage.lmdb_view import UNSEALED, View, read_error
 from holdfast.storage.overlay import Overlay
 from holdfast.storage.port import MAX_KEY_BYTES, Table, Writer
+from holdfast.storage.retry_cache import RetryCache
 from holdfast.storage.scatter import DataFile, Scatter
 from holdfast.storage.seal import SEAL_BYTES, SEED, seal
 from holdfast.storage.write_ahead import (
@@ -39,6 +40,8 @@ logger = logging.getLogger(__name__)
 _NO_SPACE = frozenset((errno.ENOSPC, errno.EDQUOT))
 
 _SEALED_AT_ONCE = 10_000
+#: Looking up a member of an enum is slow, and every change is compared with this one.
+_RETRIES = Table.RETRIES
 
 #: Deleted rows count as used until LMDB commits, which a quiet broker could put off for days. So the store
 #: commits once it has deleted this many bytes of log entries.
@@ -264,6 +267,7 @@ class WriteSide:
         "commits",
         "environment",
         "overlays",
+        "retry_cache",
     )
 
     def __init__(self, environment: Environment, *, staged: bool = False) -> None:
@@ -283,6 +287,7 @@ class WriteSide:
         #: The overlays of the last commit and of the commit in progress. One tuple lets readers get both
         #: atomically.
         self.overlays: tuple[Overlay, Overlay | None] = (Overlay(0), None)
+        self.retry_cache = RetryCache()
         if not staged:
             self.in_use()
 
@@ -377,6 +382,7 @@ class WriteSide:
         writer = self.opened
         writer.raise_if_failed()
         self._writer = self._scatter = None
+        self._note_retries(writer.changes.list[writer.changes.shown :])
         # Publish the new overlay first, so that a reader who sees the commit finds its overlay.
         self.overlays = (self.overlays[0], Overlay(self._epoch + 1))
         try:
@@ -394,6 +400,7 @@ class WriteSide:
         self.commits += 1
         self._epoch += 1
         self.overlays = (self.overlays[1] or Overlay(self._epoch), None)
+        self.retry_cache.show()
 
     def persist(self) -> None:
         """Make the open transaction durable, by the write-ahead log if possible; see ``Store.persist``."""
@@ -439,9 +446,16 @@ class WriteSide:
             # one transaction.
             self.commit()
         elif changes.shown < len(changes.list):
-            self.overlays[0].take(changes.list[changes.shown :])
+            self._note_retries(unseen := changes.list[changes.shown :])
+            self.overlays[0].take(unseen)
+            self.retry_cache.show()
             changes.shown = len(changes.list)
             changes.shown_size = changes.size
+
+    def _note_retries(self, changes: Iterable[Change]) -> None:
+        for _, table, key, _ in changes:
+            if table is _RETRIES:
+                self.retry_cache.note(key)
 
     def close(self) -> None:
         """Abort the open transaction, and close the files."""
@@ -478,4 +492,6 @@ class WriteSide:
             overlay = Overlay(self._epoch)
             if self._ahead is not None and self._ahead.holds:
                 overlay.take(self._ahead.recover(self._epoch))
+            self.retry_cache.forget()
             self.overlays = (overlay, None)
+            self.retry_cache.show()

@@ -16,6 +16,7 @@ from types import TracebackType
 from holdfast.errors import ClosedError, StorageError, StorageFullError
 from holdfast.storage.damage import damaged_row
 from holdfast.storage.port import MAX_KEY_BYTES, ChunkSource, ColdGuard, Reader, Table, Usage, Writer
+from holdfast.storage.retry_cache import RetryCache
 
 _UNBOUNDED = 1 << 62
 
@@ -134,9 +135,10 @@ class _Snapshot:
         self._tables: _Tables = {}
 
     def __enter__(self) -> Reader:
+        retry_mark = self._store._retry_cache.mark
         self._tables = self._store._pin()
         view = self._store._view(self._tables)
-        view.chunks, view.on_cold = self._store.chunks, self._store.on_cold
+        view.chunks, view.on_cold, view.retry_mark = self._store.chunks, self._store.on_cold, retry_mark
         return view
 
     def __exit__(
@@ -202,6 +204,7 @@ class MemoryStore:
         self._broken: str | None = None  # This says why the open transaction cannot be committed.
         self._closed = False
         self._writer = _MemoryWriter(self)
+        self._retry_cache = RetryCache()
         # Readers may run on other threads than the writer. A pinned table never changes, so only pinning
         # and writing need the lock.
         self._lock = threading.Lock()
@@ -236,6 +239,7 @@ class MemoryStore:
             self._before.clear()
             self._touched.clear()
             self._committed_size = self._size
+            self._retry_cache.show()
 
     def persist(self) -> None:
         self.commit()
@@ -249,6 +253,7 @@ class MemoryStore:
             self._undo.clear()
             self._before.clear()
             self._touched.clear()
+            self._retry_cache.show()
 
     def abort(self) -> None:
         with self._lock:
@@ -322,6 +327,7 @@ class MemoryStore:
             if old is None or old == value or table in self._touched:
                 return False
             self._own(table).set(key, value if table is Table.JOURNAL else _Spoiled(value))
+            self._forget_retries()
             return True
 
     # -- for the views ---------------------------------------------------------
@@ -393,8 +399,7 @@ class MemoryStore:
                 self._broken = "map full"
                 raise StorageFullError(f"the map of {self._map_size} bytes is full")
             rows.set(key, bytes(value))
-            self._undo.append((table, key, old))
-            self._touched.add(table)
+            self._note(table, key, old)
             self._size = size
 
     def _delete(self, table: Table, key: bytes) -> bool:
@@ -404,10 +409,21 @@ class MemoryStore:
                 return False
             old = self._own(table).remove(key)
             assert old is not None
-            self._undo.append((table, key, old))
-            self._touched.add(table)
+            self._note(table, key, old)
             self._size -= len(key) + len(old)
             return True
+
+    def _note(self, table: Table, key: bytes, old: bytes | None) -> None:
+        self._undo.append((table, key, old))
+        self._touched.add(table)
+        if table is Table.RETRIES:
+            self._retry_cache.note(key)
+
+    def _forget_retries(self) -> None:
+        """Give new readers an empty cache, because rows have changed without a note."""
+        self._retry_cache.forget()
+        if Table.RETRIES not in self._touched:
+            self._retry_cache.show()
 
     def _revert(self, undo: _Undo) -> None:
         for table, key, old in reversed(undo):
@@ -421,6 +437,7 @@ class MemoryStore:
         undo.clear()
         self._before.clear()
         self._touched.clear()
+        self._forget_retries()
 
     def _replace(self, other: MemoryStore) -> None:
         with self._lock:
@@ -431,6 +448,7 @@ class MemoryStore:
             self._tables.update(other._tables)
             self._unsynced.clear()
             self._size = self._committed_size = other._size
+            self._forget_retries()
 
 
 class _StagedMemory:

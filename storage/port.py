@@ -19,6 +19,7 @@ from typing import Protocol
 from holdfast.errors import StorageError
 from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.cold import ColdRead
+from holdfast.storage.retry_cache import Mark
 
 #: Returns the index rows of an archived chunk, or raises ``archive.NotLoadedError``. Any thread may call it.
 ChunkSource = Callable[[ChunkRow], Sequence[IndexRow]]
@@ -94,6 +95,8 @@ class Reader(Protocol):
     chunks: ChunkSource | None = None
     #: See ``cold.py``. If it is None, as in every writer, each read waits.
     on_cold: ColdGuard | None = None
+    #: See ``retry_cache.py``. If it is None, as in every writer, nothing is cached.
+    retry_mark: Mark | None = None
 
     def get(self, table: Table, key: bytes) -> bytes | None: ...
 

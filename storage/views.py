@@ -17,7 +17,7 @@ class View:
     """Forwards the reads of a reader, at no cost for each read."""
 
     def __init__(self, r: Reader, source: ChunkSource | None, on_cold: ColdGuard | None) -> None:
-        self.chunks, self.on_cold = source, on_cold
+        self.chunks, self.on_cold, self.retry_mark = source, on_cold, r.retry_mark
         self.is_cached, self.cached_rows, self.load = r.is_cached, r.cached_rows, r.load
         self.get, self.get_slice, self.floor = r.get, r.get_slice, r.floor
         self.scan, self.scan_keys, self.count, self.last_key = r.scan, r.scan_keys, r.count, r.last_key

@@ -62,7 +62,9 @@ class GroupLagService(Service):
             partial(self._page, request.group, cursor, limit),
             partial(_names, request.group, cursor),
         )
-        return await read_with_lags(self._node, read, names, left)
+        return await read_with_lags(
+            self._node, read, names, left, after=cursor.key, partitions=self.max_partitions + 1
+        )
 
     def _page(self, only: str, cursor: _Cursor, limit: int) -> groups_pb2.GetLagResponse:
         page = _Page()

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections import deque
+import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from itertools import chain, islice
+from itertools import islice
 from typing import TypeVar
 
-from holdfast.cluster.delivery.log.lag import LagReader
+from holdfast.cluster.delivery.log.lag import Key, lags_in_steps
 from holdfast.errors import UnknownGroupError
 from holdfast.rpc.runtime.node import Node
+from holdfast.storage import retries
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
@@ -19,23 +20,44 @@ _T = TypeVar("_T")
 
 #: No call reads the lag of more partitions.
 _MAX_PARTITIONS = 20_000
+#: The event loop may read this many retry rows for one call. Each takes about 10 us.
+_LOOP_ROWS = 2_000
 
 
 async def read_with_lags(
-    node: Node, read: Callable[[], _T], groups: Callable[[Reader], Iterable[str]], timeout: float
+    node: Node,
+    read: Callable[[], _T],
+    groups: Callable[[Reader], Iterable[str]],
+    timeout: float,
+    *,
+    after: Key | None = None,
+    partitions: int = _MAX_PARTITIONS,
 ) -> _T:
     """Call a function that reads the lags of some groups, as ``read_repaired`` does.
 
-    At its first cold row, all rows of those lags are loaded. It would otherwise begin anew for each of them.
+    A thread reads those lags first if the cluster has many retries, so that the function finds them cached.
+    It does the same at the function's first cold row, because the function would begin anew for each.
+
+    Args:
+        after: the function begins after this partition of the first group.
+        partitions: the function reads at most this many.
     """
 
-    def load(reader: Reader) -> None:
-        lags = chain.from_iterable(map(LagReader(reader).group, groups(reader)))
-        deque(islice(lags, _MAX_PARTITIONS), maxlen=0)
+    def load(names: list[str]) -> None:
+        left = partitions
+        for name in names:
+            for step in lags_in_steps(node.store, name, after if name == names[0] else None):
+                if (left := left - len(step.lags)) <= 0:
+                    return
 
+    with node.store.read() as reader:
+        has_few_retries = retries.count(reader) <= _LOOP_ROWS
     # The last attempt meets these errors too, and has a damaged row repaired.
     with suppress(DamagedRowError, UnknownGroupError):
-        with suppress(NotLoadedError):
-            return read()
-        await node.loading.look_up(load)
+        if has_few_retries:
+            with suppress(NotLoadedError):
+                return read()
+        with node.store.read() as reader:
+            names = list(islice(groups(reader), partitions))
+        await asyncio.to_thread(load, names)
     return await node.bridge.read_repaired(read, timeout)

@@ -1,24 +1,28 @@
 """Decides whether a record is running, waiting or stuck, for the findings, the diagnosis and the metrics.
 
 A scrape calls this on its own thread, so the code changes nothing, and copies what it iterates over.
+The rules for a record's history are in ``log/stuck_times.py``. No step here reads each failed record.
 """
 
 from __future__ import annotations
 
+import heapq
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import takewhile
+from itertools import islice
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.group.live_group import LiveGroup
+from holdfast.cluster.delivery.log.failed_records import NO_FAILED_RECORDS
 from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
+from holdfast.cluster.delivery.log.stuck_times import GRACE_SECONDS, held_mark_from, keeps_failing_from
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.delivery.partition.key_queues import KeyQueues
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder, Lease
 from holdfast.cluster.group_definition import Semantics
-from holdfast.common import held_marks
-from holdfast.storage.retries import MAX_ERRORS, NEVER_US, RetryRow
+from holdfast.storage.retries import RetryRow
 from holdfast.v1 import groups_pb2
 from holdfast.v1.groups_pb2 import RecordStatus
 
@@ -27,15 +31,6 @@ RETRYING, STUCK = groups_pb2.RECORD_STATUS_RETRYING, groups_pb2.RECORD_STATUS_ST
 
 #: A call never counts as stuck before this many seconds, even if its worker has declared a shorter time.
 _CALL_SECONDS = 300
-#: A worker has this many seconds to report a timeout or to start a due record. A failed record counts as
-#: stuck if it has not succeeded this long after its first failure.
-_GRACE_SECONDS = 30
-#: A record with this many failed attempts is stuck.
-_FAILURES = 3
-#: A retry policy with a limit ends by itself, so its failures count only this long after the first one.
-_POLICY_SECONDS = 60
-#: A record is stuck once its handler has postponed it both this often and for this many seconds.
-_POSTPONEMENTS, _POSTPONED_SECONDS = 10, 3_600
 #: An assessment examines at most this many leases in the whole group, but at least a few in each partition.
 _MAX_LEASES, _FEW_LEASES = 20_000, 16
 
@@ -44,26 +39,71 @@ class Assessed(NamedTuple):
     """Describes a record that has failed, or that a member has probably begun ``held`` seconds ago."""
 
     status: RecordStatus
-    retry: RetryRow | None
+    first_failed_us: int | None
     holder: Holder | None = None
     held: float = 0.0
 
     def since_us(self, now_us: int) -> int:
         """Return when the record first failed or, without a failure, when its member began it."""
-        return self.retry.first_failed_us if self.retry else now_us - int(self.held * 1_000_000)
+        return now_us - int(self.held * 1_000_000) if self.first_failed_us is None else self.first_failed_us
 
 
 class Assessment(NamedTuple):
-    """Holds a partition's assessed records by offset, how many run, and the age of the oldest overdue one."""
+    """Assesses the failed and the begun records of one partition at the time ``now_us``.
 
-    records: dict[int, Assessed]
+    Attributes:
+        begun: the records that members have probably begun, by offset.
+        running: how many records run.
+        overdue_seconds: the age of the oldest overdue record.
+    """
+
+    lag: FlowLag
+    now_us: int
+    begun: dict[int, Assessed]
     running: int = 0
     overdue_seconds: float = 0.0
 
     @property
+    def assessed(self) -> int:
+        """Count the records that have failed or are begun."""
+        return len(self.lag.failed) + sum(each.first_failed_us is None for each in self.begun.values())
+
+    @property
     def stuck(self) -> int:
         """Count the records that need a person."""
-        return sum(each.status == STUCK for each in self.records.values())
+        failed = self.lag.failed
+        count = failed.for_good if self.lag.is_paused else failed.count_stuck(self.now_us)
+        for offset, each in self.begun.items():
+            at_rest = self._at_rest(offset)
+            count += (each.status == STUCK) - (at_rest is not None and at_rest.status == STUCK)
+        return count
+
+    def get(self, offset: int) -> Assessed | None:
+        """Assess one record, or return None if it has neither failed nor been begun."""
+        return self.begun.get(offset) or self._at_rest(offset)
+
+    def has_status(self, offset: int, status: RecordStatus) -> bool:
+        """Tell whether a record is assessed, and has this status."""
+        return (found := self.get(offset)) is not None and found.status == status
+
+    def oldest(self, status: RecordStatus, limit: int) -> list[tuple[int, int]]:
+        """List the first failure and the offset of the oldest records of a status that nobody has begun."""
+        if status == STUCK and not self.stuck:
+            return []
+        by_age = self.lag.failed.by_age(self.now_us if status == STUCK else None)
+        found = (it for it in by_age if it[1] not in self.begun and self.has_status(it[1], status))
+        return list(islice(found, limit))
+
+    def _at_rest(self, offset: int) -> Assessed | None:
+        """Assess a failed record as if no member had begun it again."""
+        failed = self.lag.failed
+        if (found := failed.get(offset, self.now_us)) is None:
+            return None
+        is_stuck, is_waiting = found.is_stuck, found.is_waiting
+        if self.lag.is_paused:
+            # A record cannot succeed during the pause, so its age and its failures prove nothing.
+            is_stuck, is_waiting = offset in failed.for_good_offsets, offset in failed.postponed_offsets
+        return Assessed(STUCK if is_stuck else WAITING if is_waiting else RETRYING, found.first_failed_us)
 
 
 class _Call(NamedTuple):
@@ -83,9 +123,9 @@ def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, n
         group: None: nobody is a member.
         now, now_us: the present on the group's clock, and along the log.
     """
+    found = Assessment(lag, now_us, {})
     if not lag.records:
-        return Assessment({})
-    records = {offset: Assessed(_of_failed(row, lag, now_us), row) for offset, row in lags.retries(lag)}
+        return found._replace(lag=lag._replace(failed=NO_FAILED_RECORDS))
     partition = None if group is None else group.state.partitions.get(lag.key)
     leases: list[Lease] = []
     if group is not None and partition is not None:
@@ -94,81 +134,63 @@ def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, n
     runs_settled_record = False
     for offset, holder, held, is_in_time in _begun(group, lag, leases, now) if group else ():
         if offset is not None:
-            row = records[offset].retry if offset in records else None
-            is_running = is_in_time and not (row and _keeps_failing(row, lag, now_us, held))
-            records[offset] = Assessed(RUNNING if is_running else STUCK, row, holder, held)
+            row = lags.retry(lag, offset)
+            status = RUNNING if is_in_time and not (row and _keeps_failing(row, lag, now_us, held)) else STUCK
+            found.begun[offset] = Assessed(status, row.first_failed_us if row else None, holder, held)
         elif is_in_time:
             # Such records may be from any partition, so one of them counts, and the others are not examined.
             runs_settled_record = True
             break
-    waiting = {offset for offset, each in records.items() if each.status == WAITING}
-    running = {offset: each.held for offset, each in records.items() if each.status == RUNNING}
-    count = len(running) or int(runs_settled_record)
+    running = {offset: each.held for offset, each in found.begun.items() if each.status == RUNNING}
+    found = found._replace(running=len(running) or int(runs_settled_record))
     is_held_back = lag.is_paused or (group and _is_held_back(group, lag.topic, now))
-    if is_held_back or (lag.is_ordered and lag.first in waiting):
-        return Assessment(records, count)
+    if is_held_back or (lag.is_ordered and found.has_status(lag.first, WAITING)):
+        return found
 
-    def age_except(offsets: set[int]) -> float:
-        oldest_us = lags.oldest_except(lag, offsets)
-        return (max(now_us, lag.last_append_us) - oldest_us) / 1e6 if oldest_us else 0.0
-
-    on_time, behind_calls = waiting | running.keys(), set[int]()
+    on_time, behind_calls = set(running), set[int]()
     if partition is not None and isinstance(partition.flow, KeyedFlow):
         queues = partition.flow.key_queues
-        for queue_id, first in queues.waiting.copy().items():
-            if first in waiting:
-                on_time.update(queues.queues.get(queue_id) or ())
+        on_time.update(_behind_waiting(found, queues))
         busy = {it.queue_id for it in leases if it.queue_id and it.first in running}
         behind_calls.update(it.first for it in leases if it.queue_id in busy)
         for queue_id in busy:
             behind_calls.update(queues.queues.get(queue_id) or ())
     # Subtract a running call's duration from the lag of the records that must wait for that call, because
     # more workers could not start them. Any lag from before the call still counts.
-    overdue, longest = age_except(on_time), max(running.values(), default=0.0)
-    if lag.is_ordered and lag.first in running and group and (owner := records[lag.first].holder):
+    overdue, longest = _age_except(lags, found, on_time), max(running.values(), default=0.0)
+    if lag.is_ordered and lag.first in running and group and (owner := found.begun[lag.first].holder):
         overdue = max(0.0, overdue - min(running[lag.first], _allowed_seconds(group, owner)))
     elif behind_calls - on_time:
-        overdue = max(age_except(on_time | behind_calls), overdue - longest)
-    return Assessment(records, count, overdue)
+        overdue = max(_age_except(lags, found, on_time | behind_calls), overdue - longest)
+    return found._replace(overdue_seconds=overdue)
 
 
-def _keeps_failing(row: RetryRow, lag: FlowLag, now_us: int, held: float = 0.0) -> bool:
-    """Tell whether a record's history makes it stuck. Its call, if any, began ``held`` seconds ago."""
+def _behind_waiting(found: Assessment, queues: KeyQueues) -> set[int]:
+    """Return the records that are queued behind a waiting record of their key."""
+    behind: set[int] = set()
+    if found.lag.failed.postponed:
+        for queue_id in [at for at, queue in queues.queues.copy().items() if queue and len(queue) > 1]:
+            if (first := queues.waiting.get(queue_id)) is not None and found.has_status(first, WAITING):
+                behind.update(queues.queues.get(queue_id) or ())
+    return behind
+
+
+def _age_except(lags: LagReader, found: Assessment, skipped: set[int]) -> float:
+    """Return the age of the oldest unsettled record that is neither waiting nor skipped, or 0."""
+    lag, now_us = found.lag, found.now_us
+    # A postponed record waits unless it is late or begun, so the walk leaves out all postponed ones at once.
+    sources = lags.unsettled(lag, lag.failed.postponed_offsets.chunks), lag.failed.late(now_us)
+    begun = sorted(filter(lag.failed.postponed_offsets.__contains__, found.begun))
+    oldest = next((it for it in heapq.merge(*sources, begun) if it not in skipped), None)
+    return 0.0 if oldest is None else (max(now_us, lag.last_append_us) - lags.append_time(lag, oldest)) / 1e6
+
+
+def _keeps_failing(row: RetryRow, lag: FlowLag, now_us: int, held: float) -> bool:
+    """Tell whether a record's history makes it stuck, although a call began ``held`` seconds ago."""
     # An inbox parks a record at once, so a call that goes on has got its mark.
-    if held < _GRACE_SECONDS and _waited_for_mark_us(row, now_us) >= held_marks.STUCK_SECONDS * 1e6:
+    if held < GRACE_SECONDS and now_us >= held_mark_from(row):
         return True
-    if row.is_postponed:
-        return row.attempts >= _POSTPONEMENTS and now_us - row.first_failed_us > _POSTPONED_SECONDS * 1e6
-    return row.due_us == NEVER_US or (row.attempts >= _FAILURES and not _is_left_to_policy(row, lag, now_us))
-
-
-def _is_left_to_policy(row: RetryRow, lag: FlowLag, now_us: int) -> bool:
-    return lag.max_attempts > 0 and now_us - row.first_failed_us < _POLICY_SECONDS * 1e6
-
-
-def _waited_for_mark_us(row: RetryRow, now_us: int) -> int:
-    """Return for how long an inbox has been parking a record, or 0 if its last outcome was another."""
-    parks = [at for at, _ in takewhile(lambda error: error[1] == held_marks.HELD_MARK, reversed(row.errors))]
-    if not parks or not row.is_postponed:
-        return 0
-    # A row keeps only its last errors. If all of them are parks, the first failure stands in for the first.
-    return now_us - (row.first_failed_us if len(parks) == MAX_ERRORS else parks[-1])
-
-
-def _of_failed(row: RetryRow, lag: FlowLag, now_us: int) -> RecordStatus:
-    """Return the status of a failed record that no member has begun again."""
-    if lag.is_paused and row.due_us != NEVER_US:
-        # The record cannot succeed during the pause, so its age and its failures prove nothing.
-        return WAITING if row.is_postponed else RETRYING
-    if _keeps_failing(row, lag, now_us):
-        return STUCK
-    if row.is_postponed:
-        return WAITING if now_us < row.due_us + _GRACE_SECONDS * 1e6 else RETRYING
-    # A record that was lost with a member but has never failed is a suspect. It does not count as stuck,
-    # because the group's diagnosis reports suspects separately.
-    is_suspect = row.losses and not row.attempts
-    is_recent = now_us - row.first_failed_us < _GRACE_SECONDS * 1e6
-    return RETRYING if is_suspect or is_recent or _is_left_to_policy(row, lag, now_us) else STUCK
+    return now_us >= keeps_failing_from(row, has_limit=lag.max_attempts > 0)
 
 
 def _begun(group: LiveGroup, lag: FlowLag, leases: list[Lease], now: float) -> Iterator[_Call]:
@@ -203,7 +225,7 @@ def _allowed_seconds(group: LiveGroup, holder: Holder) -> float:
     """Return how long one call of a member may take."""
     definition = group.state.definition
     declared = max(definition.max_lease_ms, definition.ack_timeout_ms) / 1_000
-    return max(_CALL_SECONDS, declared, holder.call_seconds + _GRACE_SECONDS)
+    return max(_CALL_SECONDS, declared, holder.call_seconds + GRACE_SECONDS)
 
 
 def _time_limit(group: LiveGroup, holder: Holder, now: float) -> float:

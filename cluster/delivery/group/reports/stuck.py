@@ -49,11 +49,13 @@ def find_stuck(
     lags, found, looked = LagReader(reader), list[Stuck](), 0
     for lag in lags.group(name):
         listed: set[Holder | None] = set()
-        for offset, it in assess(lags, lag, group, now, now_us).records.items():
-            if it.retry or (it.held >= held and it.holder not in listed):
-                found.append(Stuck(it.since_us(now_us), lag, (*lag.key, offset), it.retry, it.status))
-                listed.add(None if it.retry else it.holder)
-        if (looked := looked + lag.looked) >= _MAX_ROWS:
+        assessed = assess(lags, lag, group, now, now_us)
+        for offset in dict.fromkeys((*lag.failed.offsets, *assessed.begun)):
+            it, retry = assessed.get(offset), lags.retry(lag, offset)
+            if it and (retry or (it.held >= held and it.holder not in listed)):
+                found.append(Stuck(it.since_us(now_us), lag, (*lag.key, offset), retry, it.status))
+                listed.add(None if retry else it.holder)
+        if (looked := looked + 1 + lag.retrying) >= _MAX_ROWS:
             break
     first = heapq.nsmallest(limit, found, key=lambda it: (_URGENCY.get(it.status, 2), it.since_us, it.place))
     return [_complete(each, group) for each in first]
