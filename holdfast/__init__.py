@@ -70,7 +70,7 @@ if TYPE_CHECKING:
         TopicMissing,
         Welcomed,
     )
-    from holdfast.client.model.group_diagnosis import GroupDiagnosis
+    from holdfast.client.model.group_diagnosis import GroupDiagnosis, PartitionStop
     from holdfast.client.model.groups import (
         FoundRecord,
         GroupDefinition,
@@ -163,7 +163,7 @@ _HOMES = {
         "Summary",
         "TopicSummary",
     ),
-    "client.model.group_diagnosis": ("GroupDiagnosis",),
+    "client.model.group_diagnosis": ("GroupDiagnosis", "PartitionStop"),
     "client.model.groups": (
         "GroupDefinition",
         "GroupInfo",
@@ -293,6 +293,7 @@ __all__ = [
     "PartitionDigest",
     "PartitionInfo",
     "PartitionLag",
+    "PartitionStop",
     "Paused",
     "PayloadError",
     "PublishSummary",

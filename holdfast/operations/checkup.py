@@ -45,6 +45,7 @@ from holdfast.operations.refused_publishes import of_refused_publishes
 from holdfast.operations.replicas import compare_replicas, of_digests, of_states
 from holdfast.operations.saturation import is_leader_silent, of_saturation
 from holdfast.operations.sites import of_sites
+from holdfast.operations.stops import with_stops
 from holdfast.text.diagnoses import BEHIND_SECONDS, keeps_crashing, outage_in_words
 from holdfast.text.shell import command
 
@@ -166,6 +167,7 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     found += islice(findings.of_both_ends(routes, groups), limit)
     topics = await checks.listed(bus.topics(timeout=timeout)) if needs_topics(routes) else []
     found += islice(of_doubled(routes, [topic.name for topic in topics]), limit)
+    found = with_stops(found, diagnoses, groups, 2 * limit)
     if checks.failures:
         found.append(Finding("unchecked", "warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")

@@ -288,7 +288,7 @@ def of_groups(
     """
     for name, use in sorted(failing.near_pauses.items()):
         title = f"Waiting records are filling a partition of group {name}"
-        advice = f"{use}. Fix their cause, or make them dead letters."
+        advice = f"{use}. If the records have failed, fix the cause, or make them dead letters."
         yield Finding("near_pause", "warn", title, advice, ("groups", name), command("group retries", name))
     for name, loss in sorted(failing.recent_losses.items()):
         title = f"Group {name} has missed records"

@@ -10,6 +10,7 @@ _DAY = 86_400
 DEFAULT_UNACKED, MAX_UNACKED = 50_000, 200_000
 #: The default and the maximum for a group with tenants or a filter, which has to read far ahead.
 MAX_UNACKED_FAR = 1_000_000
+MAX_RETRYING = 16_384
 #: The bounds of the ack timeout, in seconds. A heartbeat is sent every third of the timeout. With a timeout
 #: below the lower bound, ordinary delays of heartbeats would make leases expire.
 ACK_TIMEOUT_BOUNDS = (5, _DAY)
@@ -141,7 +142,7 @@ _SETTINGS = (
         units.Count(),
         "The maximum number of retrying or parked records per partition.",
         default=4_096,
-        bounds=(1, 16_384),
+        bounds=(1, MAX_RETRYING),
     ),
     Setting(
         "max_lease",

@@ -11,6 +11,7 @@ from holdfast.text.plain_text import readable
 from holdfast.text.rounding import duration, number
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
+from holdfast.text.stops import Stop, needs_look, stop_in_words
 
 #: A group is reported as behind when its oldest unsettled record is this many seconds old.
 BEHIND_SECONDS = 60
@@ -72,6 +73,17 @@ class _Diagnosis(Protocol):
     def postponed_share(self) -> float: ...
     @property
     def seconds_since_crash(self) -> float | None: ...
+    @property
+    def stops(self) -> tuple[Stop, ...]: ...
+
+
+class _Definition(Protocol):
+    """Names the attributes of ``GroupDefinition`` on which the words depend."""
+
+    @property
+    def fair_by(self) -> str | None: ...
+    @property
+    def rate_limit(self) -> object: ...
 
 
 class Explanation(NamedTuple):
@@ -88,8 +100,19 @@ class Explanation(NamedTuple):
     advice: str = ""
 
 
-def explain(found: _Diagnosis, fair_by: str | None = None) -> Explanation:
-    """Explain the most urgent thing that a diagnosis shows. ``fair_by`` tells tenants from keys."""
+def explain(found: _Diagnosis, definition: _Definition | None = None) -> Explanation:
+    """Explain the most urgent thing that a diagnosis shows, and each reason for which partitions stop."""
+    severity, facts, advice = _of_group(found, definition)
+    for stop in found.stops:
+        words = stop_in_words(found.group, stop, has_tenants=bool(definition and definition.fair_by))
+        facts, advice = f"{facts} {_sentences(words.facts)}", f"{advice} {words.advice}".lstrip()
+        if needs_look(stop) and severity != "bad":
+            severity = "warn"
+    return Explanation(severity, facts, advice)
+
+
+def _of_group(found: _Diagnosis, definition: _Definition | None) -> Explanation:
+    fair_by = definition.fair_by if definition else None
     if found.paused_at is not None:
         held = f"records are in flight at {_workers(found.holding_members)}" if found.holding_members else ""
         facts = _sentences(f"the group has been {paused_since(found.paused_at)}", _wait(found.waiting), held)
@@ -104,7 +127,7 @@ def explain(found: _Diagnosis, fair_by: str | None = None) -> Explanation:
     if found.bottleneck == "none" or found.status == "stuck":
         return _of_stuck(found)
     is_postponing = found.bottleneck == "postponing" or (found.postponed_share and found.status != "running")
-    cause, remedy = _postponing(found) if is_postponing else _cause(found, fair_by)
+    cause, remedy = _postponing(found, definition) if is_postponing else _cause(found, fair_by)
     problems = [_pauses(found) if found.open_breakers else "", suspects, _stuck(found) if found.stuck else ""]
     # No time is estimated while records are checked or postponed, because the present pace is misleading.
     pace = () if suspects or is_postponing or found.bottleneck in ("record", "resting") else _pace(found)
@@ -196,12 +219,17 @@ def _of_stuck(found: _Diagnosis) -> Explanation:
     )
 
 
-def _postponing(found: _Diagnosis) -> tuple[str, str]:
+def _postponing(found: _Diagnosis, definition: _Definition | None) -> tuple[str, str]:
     calls = "every call" if found.postponed_share == 1 else f"{found.postponed_share:.0%} of the calls"
-    return (
-        f"{_wait(found.waiting)}, because the handlers postpone their records in {calls}",
-        "if a service refuses the calls, set the group's `rate_limit` below that service's quota",
-    )
+    cause = f"{_wait(found.waiting)}, because the handlers postpone their records in {calls}"
+    if any(stop.reason == "retries_full" for stop in found.stops):
+        return cause, ""  # A lower rate would not let a stopped partition go on.
+    if definition and definition.rate_limit:
+        return (
+            cause,
+            "if a service refuses the calls, its quota is below the group's `rate_limit`, so lower that",
+        )
+    return cause, "if a service refuses the calls, set the group's `rate_limit` below that service's quota"
 
 
 def _cause(found: _Diagnosis, fair_by: str | None) -> tuple[str, str]:

@@ -562,7 +562,7 @@ class DiagnoseGroupRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class Diagnosis(_message.Message):
-    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status", "retention_used", "paused_at_us", "stalled_members", "holding_members", "postponed_share", "seconds_since_crash")
+    __slots__ = ("bottleneck", "lag", "waiting", "members", "handlers", "busy", "records_per_second", "seconds_per_record", "name", "held_up", "place", "failing_share", "error", "paused_members", "open_breakers", "suspects", "stuck", "overdue_seconds", "status", "retention_used", "paused_at_us", "stalled_members", "holding_members", "postponed_share", "seconds_since_crash", "stops")
     class RetentionUsedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -595,6 +595,7 @@ class Diagnosis(_message.Message):
     HOLDING_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     POSTPONED_SHARE_FIELD_NUMBER: _ClassVar[int]
     SECONDS_SINCE_CRASH_FIELD_NUMBER: _ClassVar[int]
+    STOPS_FIELD_NUMBER: _ClassVar[int]
     bottleneck: Bottleneck
     lag: int
     waiting: int
@@ -620,7 +621,26 @@ class Diagnosis(_message.Message):
     holding_members: _containers.RepeatedScalarFieldContainer[str]
     postponed_share: float
     seconds_since_crash: float
-    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., retention_used: _Optional[_Mapping[str, float]] = ..., paused_at_us: _Optional[int] = ..., stalled_members: _Optional[_Iterable[str]] = ..., holding_members: _Optional[_Iterable[str]] = ..., postponed_share: _Optional[float] = ..., seconds_since_crash: _Optional[float] = ...) -> None: ...
+    stops: _containers.RepeatedCompositeFieldContainer[PartitionStop]
+    def __init__(self, bottleneck: _Optional[_Union[Bottleneck, str]] = ..., lag: _Optional[int] = ..., waiting: _Optional[int] = ..., members: _Optional[int] = ..., handlers: _Optional[int] = ..., busy: _Optional[int] = ..., records_per_second: _Optional[float] = ..., seconds_per_record: _Optional[float] = ..., name: _Optional[bytes] = ..., held_up: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., failing_share: _Optional[float] = ..., error: _Optional[str] = ..., paused_members: _Optional[int] = ..., open_breakers: _Optional[int] = ..., suspects: _Optional[int] = ..., stuck: _Optional[int] = ..., overdue_seconds: _Optional[float] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., retention_used: _Optional[_Mapping[str, float]] = ..., paused_at_us: _Optional[int] = ..., stalled_members: _Optional[_Iterable[str]] = ..., holding_members: _Optional[_Iterable[str]] = ..., postponed_share: _Optional[float] = ..., seconds_since_crash: _Optional[float] = ..., stops: _Optional[_Iterable[_Union[PartitionStop, _Mapping]]] = ...) -> None: ...
+
+class PartitionStop(_message.Message):
+    __slots__ = ("reason", "partitions", "place", "status", "limit", "max_limit", "postponed")
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    PLACE_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    MAX_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    POSTPONED_FIELD_NUMBER: _ClassVar[int]
+    reason: _bus_pb2.PauseReason
+    partitions: int
+    place: RetryPlace
+    status: RecordStatus
+    limit: int
+    max_limit: int
+    postponed: bool
+    def __init__(self, reason: _Optional[_Union[_bus_pb2.PauseReason, str]] = ..., partitions: _Optional[int] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., status: _Optional[_Union[RecordStatus, str]] = ..., limit: _Optional[int] = ..., max_limit: _Optional[int] = ..., postponed: bool = ...) -> None: ...
 
 class DeadLetterFilter(_message.Message):
     __slots__ = ("group", "origin_topic", "error_contains", "key", "from_us", "to_us", "offsets", "partition")

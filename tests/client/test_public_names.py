@@ -50,6 +50,7 @@ PUBLIC = [
     "GroupBacklog",
     "GroupDefinition",
     "GroupDiagnosis",
+    "PartitionStop",
     "Activity",
     "ActivitySample",
     "Election",

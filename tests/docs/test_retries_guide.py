@@ -4,12 +4,13 @@ import json
 import re
 from collections import Counter
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
 
 import holdfast
-from holdfast import Outcome, Retry, Verdict
+from holdfast import GroupDefinition, Outcome, Retry, Verdict
 from holdfast.testing import TestBus
 
 from .guide import blocks, run_block
@@ -171,3 +172,33 @@ async def test_a_handler_of_dead_letters_gets_their_errors():
         await test.publish("orders", "x", key="ada")
         await test.advance(1)
     names["mark_as_failed"].assert_awaited_once_with(b"ada", ["no card"])
+
+
+async def test_mails_that_are_published_later_do_not_stop_the_ready_ones(client, test):
+    morning, delivered, crashes = test.clock.time() + 3_600, [], []
+
+    def seconds_until_morning(reader):
+        return max(0, morning - test.clock.time()) if reader != "awake" else 0
+
+    async def deliver(mail):
+        delivered.append(mail["to"])
+
+    async def publish_and_crash_once(topic, mail, **options):
+        await client.publish_later(topic, mail, **options)
+        if mail["to"] == 7 and not crashes:
+            crashes.append(mail)
+            raise ConnectionError
+
+    limited = GroupDefinition(topics=["mail"], ordering="none", max_retrying=2)
+    await client.create_topic("mail", partitions=1)
+    await client.create_group("mailer", limited)
+    code = blocks(PAGE, "Postpone many records for hours")[0]
+    bus = SimpleNamespace(subscriber=test.subscriber, publish_later=publish_and_crash_once)
+    await run_block(code, bus=bus, seconds_until_morning=seconds_until_morning, deliver=deliver)
+    for reader in (*range(20), "awake"):
+        await test.publish("mail", {"to": reader})
+    await test.advance(5)
+    assert (delivered, len(crashes)) == (["awake"], 1)
+    await test.advance(3_601)
+    assert sorted(delivered[1:]) == list(range(20))
+    assert len(test.records("mail")) == 21  # Other groups of the topic get no copies.

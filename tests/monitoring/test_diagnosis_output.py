@@ -10,7 +10,7 @@ from holdfast import GroupDefinition
 from holdfast.cli.output.group_diagnosis import as_dict
 from holdfast.client.model.group_diagnosis import GroupDiagnosis, from_diagnosis
 from holdfast.text.diagnoses import explain
-from holdfast.v1 import groups_pb2
+from holdfast.v1 import bus_pb2, groups_pb2
 
 TENANTS = GroupDefinition(topics=["t"], ordering="key", fair_by="customer")
 
@@ -102,6 +102,22 @@ def test_every_cause_has_words(number: int) -> None:
     assert (diagnosis.bottleneck == "unknown") is (number == 0)
     assert diagnosis.in_words(None)
     assert json.loads(json.dumps(as_dict(diagnosis)))["bottleneck"] == diagnosis.bottleneck
+
+
+def test_a_rate_limit_that_is_set_is_not_advised_again() -> None:
+    postponing = found("POSTPONING", postponed_share=1)
+    assert "set the group's `rate_limit`" in postponing.in_words(TENANTS)
+    limited = postponing.in_words(GroupDefinition(topics=["t"], rate_limit=100))
+    assert limited.endswith("its quota is below the group's `rate_limit`, so lower that.")
+
+
+@pytest.mark.parametrize("number", {*bus_pb2.PauseReason.values()} - {bus_pb2.PAUSE_REASON_BY_CLIENT})
+def test_every_reason_of_a_stop_has_words(number: int) -> None:
+    stop = {"reason": number, "partitions": 2, "place": {"topic": "t", "partition": 1, "offset": 5}}
+    diagnosis = found("RECORD", stops=[stop])
+    assert "2 partitions have stopped, such as t[1], " in diagnosis.in_words()
+    assert ("later release" in diagnosis.in_words()) is (number == 0)
+    assert as_dict(diagnosis)["stops"][0]["place"] == stop["place"]
 
 
 def test_a_cause_of_a_later_release() -> None:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from holdfast import GroupDiagnosis
+from holdfast import GroupDiagnosis, PartitionStop
 from holdfast.cli.output.printing import attributes
+from holdfast.text.places import Place
 from holdfast.text.plain_text import readable
 
 
 def as_dict(found: GroupDiagnosis) -> dict[str, Any]:
     """Return the JSON form of a diagnosis."""
-    topic, partition, offset = found.place or (None, None, None)
     return {
         **attributes(found, "bottleneck more_workers_help lag waiting members handlers busy"),
         **attributes(found, "records_per_second seconds_per_record"),
@@ -23,5 +23,16 @@ def as_dict(found: GroupDiagnosis) -> dict[str, Any]:
         "stalled_members": list(found.stalled_members),
         "holding_members": list(found.holding_members),
         "retention_used": dict(found.retention_used),
-        "place": found.place and {"topic": topic, "partition": partition, "offset": offset},
+        "place": found.place and _place(found.place),
+        "stops": [_stop(each) for each in found.stops],
     }
+
+
+def _stop(stop: PartitionStop) -> dict[str, Any]:
+    return attributes(stop, "reason partitions status limit max_limit postponed") | {
+        "place": _place(stop.place)
+    }
+
+
+def _place(place: Place) -> dict[str, Any]:
+    return dict(zip(("topic", "partition", "offset"), place, strict=True))

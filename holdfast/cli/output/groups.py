@@ -91,7 +91,7 @@ def _describe(
 ) -> Iterator[Text]:
     yield f"{group.name}: {_summary(group)}"
     if diagnosis is not None:
-        _, facts, advice = explain(diagnosis, group.definition.fair_by if group.definition else None)
+        _, facts, advice = explain(diagnosis, group.definition)
         yield quoting(facts, *quotes_of(diagnosis))
         if advice:
             yield advice

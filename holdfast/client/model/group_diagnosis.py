@@ -9,7 +9,7 @@ from typing import Literal, TypeAlias
 from holdfast.client.model.groups import GroupDefinition
 from holdfast.client.model.times import moment
 from holdfast.text import diagnoses
-from holdfast.v1 import groups_pb2
+from holdfast.v1 import bus_pb2, groups_pb2
 
 Bottleneck: TypeAlias = Literal[
     "none",
@@ -30,6 +30,36 @@ Bottleneck: TypeAlias = Literal[
     "unknown",
 ]
 RecordStatus: TypeAlias = Literal["running", "waiting", "retrying", "stuck"]
+StopReason: TypeAlias = Literal["retries_full", "max_unacked", "parked", "storage", "unknown"]
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionStop:
+    """Says why some partitions of a group deliver no further records.
+
+    Attributes:
+        reason: why they have stopped.
+
+            * "retries_full": ``max_retrying`` records wait for a retry or are parked. In a group with
+              tenants, only the tenants that have used their share of that limit are stopped.
+            * "max_unacked": ``max_unacked`` allows no more records beyond the unsettled one at ``place``.
+            * "parked": the group is ordered by partition, and the record at ``place`` is parked.
+            * "storage": the brokers have no space for the dead letter of the record at ``place``.
+            * "unknown": the broker is of a later release.
+        partitions: how many partitions have stopped for this reason.
+        place: the topic, partition and offset of the record that one of them waits for.
+        status: the status of that record, as in ``StuckRecord``, or None if no worker has begun it.
+        limit: the limit that is reached, or 0; ``max_limit`` is how far you can raise it.
+        postponed: for "retries_full", handlers have postponed most of those records, so few have failed.
+    """
+
+    reason: StopReason
+    partitions: int
+    place: tuple[str, int, int]
+    status: RecordStatus | None = None
+    limit: int = 0
+    max_limit: int = 0
+    postponed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +111,8 @@ class GroupDiagnosis:
         postponed_share: the share of the latest calls that postponed or parked their records, if most did
             and records wait; otherwise 0.
         seconds_since_crash: the time since a worker last died while it held records, or None.
+        stops: one entry for each reason for which partitions deliver no further records, the most urgent
+            first. Brokers up to release 1.3 report none.
     """
 
     group: str
@@ -109,6 +141,7 @@ class GroupDiagnosis:
     holding_members: tuple[str, ...] = ()
     postponed_share: float = 0.0
     seconds_since_crash: float | None = None
+    stops: tuple[PartitionStop, ...] = ()
 
     @property
     def more_workers_help(self) -> bool:
@@ -119,9 +152,9 @@ class GroupDiagnosis:
         """Say what the group waits for, and then what to do. The sentences may change in any release.
 
         Args:
-            definition: the group's definition, to distinguish tenants from keys.
+            definition: the group's definition, so that the words fit its tenants and its limits.
         """
-        _, facts, advice = diagnoses.explain(self, definition.fair_by if definition else None)
+        _, facts, advice = diagnoses.explain(self, definition)
         return f"{facts} {advice}".rstrip()
 
     def retention_in_words(self) -> str:
@@ -163,6 +196,12 @@ RECORD_STATUSES: dict[int, RecordStatus] = {
     groups_pb2.RECORD_STATUS_RETRYING: "retrying",
     groups_pb2.RECORD_STATUS_STUCK: "stuck",
 }
+_STOP_REASONS: dict[int, StopReason] = {
+    bus_pb2.PAUSE_REASON_RETRIES_FULL: "retries_full",
+    bus_pb2.PAUSE_REASON_MAX_UNACKED: "max_unacked",
+    bus_pb2.PAUSE_REASON_PARKED: "parked",
+    bus_pb2.PAUSE_REASON_STORAGE: "storage",
+}
 
 
 def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
@@ -195,4 +234,18 @@ def from_diagnosis(group: str, message: groups_pb2.Diagnosis) -> GroupDiagnosis:
         holding_members=tuple(message.holding_members),
         postponed_share=message.postponed_share,
         seconds_since_crash=message.seconds_since_crash if message.HasField("seconds_since_crash") else None,
+        stops=tuple(map(_from_stop, message.stops)),
+    )
+
+
+def _from_stop(message: groups_pb2.PartitionStop) -> PartitionStop:
+    place = message.place
+    return PartitionStop(
+        reason=_STOP_REASONS.get(message.reason, "unknown"),
+        partitions=message.partitions,
+        place=(place.topic, place.partition, place.offset),
+        status=RECORD_STATUSES.get(message.status),
+        limit=message.limit,
+        max_limit=message.max_limit,
+        postponed=message.postponed,
     )

@@ -92,7 +92,7 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         lags=sorted(lags, key=lambda lag: (-round(lag.seconds), lag.topic, lag.partition)),
         owners={(it.topic, it.partition): names.get(it.owner, it.owner) for it in info.partitions},
         diagnosis=diagnosis,
-        explanation=None if isinstance(diagnosis, HoldfastError) else explain(diagnosis, fair_by),
+        explanation=None if isinstance(diagnosis, HoldfastError) else explain(diagnosis, info.definition),
         in_flight=in_flight_in_words(None if isinstance(in_flight, HoldfastError) else in_flight),
         plots=[] if isinstance(activity, HoldfastError) else group_plots(activity.group_samples),
         stuck=stuck,

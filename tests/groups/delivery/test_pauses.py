@@ -6,11 +6,13 @@ from typing import Any
 
 import pytest
 
+from holdfast.client.model.group_diagnosis import from_diagnosis
 from holdfast.cluster.delivery.events import DeliveryPaused
+from holdfast.cluster.delivery.group.reports.diagnosis import diagnose
 from holdfast.cluster.reserve import fits_reserve
 from holdfast.errors import LimitExceededError, StorageFullError
 from holdfast.v1 import bus_pb2
-from tests.support.live_kit import Client, Place, World, definition
+from tests.support.live_kit import GROUP, Client, Place, World, definition
 
 PARTITION, KEY, NONE = bus_pb2.ORDERING_PARTITION, bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_NONE
 ORDERINGS = [PARTITION, KEY, NONE]
@@ -152,6 +154,13 @@ def test_a_member_that_joins_during_a_storage_pause_is_notified(ordering: int) -
     a.world.advance(3)
     assert len(a.world.letters("dead")) == 1
     assert pauses(a) == pauses(b) == [(STORAGE, 0), GOES_ON]
+
+
+def test_the_diagnosis_names_a_storage_pause() -> None:
+    world = full().world
+    found = world.read(lambda r: diagnose(r, GROUP, world.leader.groups[GROUP], world.now))
+    words = from_diagnosis(GROUP, found).in_words()
+    assert "t[0] has stopped, because the brokers have no space for the dead letter of t[0]@0" in words
 
 
 def test_the_max_unacked_pause_is_reported_again_when_the_storage_pause_ends() -> None:

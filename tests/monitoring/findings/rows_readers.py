@@ -1,5 +1,6 @@
 """The rows about groups, routes, named replays and outboxes."""
 
+import asyncio
 from dataclasses import replace
 
 import grpc
@@ -189,6 +190,24 @@ async def records_that_wait_for_retries(scene):
     yield
     scene.skip(60)
     await handle(bus)
+
+
+@row("stopped")
+async def postponed_records_that_stop_their_partition(scene):
+    bus = await group(scene, 0, ordering="none", max_retrying=4)
+    awake = asyncio.Event()
+
+    async def send(mail: bytes) -> None:
+        if mail == b"asleep":
+            raise ParkRecord(DAY)
+        awake.set()
+
+    await scene.work(send, ordering="none")
+    await bus.publish_many("orders", [b"asleep"] * 4)
+    await eventually(lambda: bus.retries("billing"), lambda found: len(found) == 4)
+    await bus.publish("orders", b"awake")
+    yield
+    await eventually(awake.is_set)
 
 
 @row("dead_letters", "DeadLetters", "DeadLettersWait")
