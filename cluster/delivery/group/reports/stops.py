@@ -29,14 +29,13 @@ def stop_of(
     stop = PartitionStop(reason=int(pause.reason), partitions=1)  # type: ignore[arg-type]
     if pause.reason == PauseReason.RETRIES_FULL:
         stop.limit, stop.max_limit = definition.max_retrying, MAX_RETRYING
-        postponed = sum(bool(it.retry and it.retry.is_postponed) for it in assessment.records.values())
-        stop.postponed = 2 * postponed > lag.retrying
+        stop.postponed = 2 * lag.failed.postponed > lag.retrying
     elif pause.reason == PauseReason.MAX_UNACKED:
         stop.limit, stop.max_limit = definition.max_unacked, unacked_limits(definition)[1]
         if definition.max_unacked < definition.max_ahead <= flow.cursor - flow.window.floor:
             stop.limit = stop.max_limit = definition.max_ahead
     stop.place.topic, stop.place.partition, stop.place.offset = lag.topic, lag.key[1], pause.offset
-    if (record := assessment.records.get(pause.offset)) is not None:
+    if (record := assessment.get(pause.offset)) is not None:
         stop.status = record.status
     return stop
 
