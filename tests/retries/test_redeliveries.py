@@ -11,13 +11,13 @@ from holdfast.cli.output import groups as output
 from holdfast.client.model.group_diagnosis import from_diagnosis
 from holdfast.client.model.groups import from_group
 from holdfast.cluster.delivery.events import RecordsReturned
-from holdfast.cluster.delivery.group.reports.diagnosis import diagnose
 from holdfast.cluster.state.group_view import group_message
 from holdfast.cluster.state.redeliveries import Cause
 from holdfast.testing import TestBus
 from holdfast.text.redeliveries import redelivery_in_words
 from holdfast.text.time_text import epoch_us
 from holdfast.v1 import bus_pb2
+from tests.support.diagnoses import diagnosis_of
 from tests.support.live_kit import GROUP, Client, World, definition
 from tests.support.waiting import eventually
 
@@ -90,7 +90,7 @@ def test_a_dead_letter_is_no_redelivery():
 def test_a_diagnosis_says_that_workers_keep_crashing_after_the_second_crash_and_not_for_ever():
     def words(seconds):
         now_us = epoch_us(described(world).last_redelivery_at["death"]) + seconds * 1_000_000
-        found = from_diagnosis(GROUP, world.read(lambda it: diagnose(it, GROUP, None, world.now, now_us)))
+        found = from_diagnosis(GROUP, diagnosis_of(world, now_us=now_us))
         assert found.more_workers_help
         return found.in_words()
 

@@ -11,6 +11,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
 from copy import copy
 from itertools import compress
+from operator import not_
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.log.stuck_times import held_mark_from, late_from, stuck_from
@@ -172,6 +173,12 @@ class FailedRecords:
         return sorted(
             records if stuck_at_us is None else compress(records, self._stuck_from.reached(stuck_at_us))
         )
+
+    def unplanned_by_age(self, now_us: int) -> list[tuple[int, int]]:
+        """List what ``by_age`` lists, but leave out the records that wait as their handlers have asked."""
+        are_waiting = map(range(now_us + 1, NEVER_US).__contains__, self._late_from.by_record)
+        records = zip(self._first_failed.by_record, self.offsets, strict=True)
+        return sorted(compress(records, map(not_, are_waiting)))
 
     def _index(self, offset: int) -> int | None:
         index = bisect_left(self.offsets, offset)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from holdfast.cluster.delivery.group.reports.diagnosis import MAX_NAMED, diagnose
 from holdfast.cluster.delivery.group.reports.in_flight import count_in_flight, holding_members
+from holdfast.cluster.delivery.group.reports.survey import Survey
 from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.runtime.service import Service, call
-from holdfast.rpc.services.groups.lag_rows import read_with_lags
+from holdfast.rpc.services.groups.surveys import report_on
+from holdfast.storage.port import Reader
 from holdfast.v1 import groups_pb2
 
 
@@ -27,9 +29,7 @@ class GroupDiagnosisService(Service):
         check_name(request.name, what="group", field="name")
         await self._bridge.barrier(timeout)
         await self._policy.catch_up()
-        return await read_with_lags(
-            self._node, lambda: self._look(request.name), lambda _: [request.name], timeout
-        )
+        return await report_on(self._node, request.name, self._look, timeout)
 
     @call("Groups/GetInFlight", on_group(None), leader=True)
     async def get_in_flight(
@@ -47,16 +47,12 @@ class GroupDiagnosisService(Service):
         with self._store.read() as reader:
             return count_in_flight(reader, request.group, live)
 
-    def _look(self, name: str) -> groups_pb2.Diagnosis:
-        live = self._node.groups.host().live
+    def _look(self, reader: Reader, survey: Survey) -> groups_pb2.Diagnosis:
+        name, live = survey.name, self._node.groups.host().live
         group = live.groups.get(name)
-        is_saturated = self._node.loop_lag.is_saturated
-        with self._store.read() as reader:
-            found = diagnose(
-                reader, name, group, live.now, self._bridge.stamp_us(), is_saturated=is_saturated
-            )
-            if found.paused_at_us:
-                found.holding_members.extend(holding_members(reader, name, live, MAX_NAMED))
+        found = diagnose(reader, survey, group, live.now, is_saturated=self._node.loop_lag.is_saturated)
+        if found.paused_at_us:
+            found.holding_members.extend(holding_members(reader, name, live, MAX_NAMED))
         found.retention_used.update(
             {it.topic: it.share for it in self._node.retention_risks if (it.kind, it.name) == ("group", name)}
         )

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, read_record
 from holdfast.cluster.delivery.group.reports.stuck import Stuck, find_stuck
+from holdfast.cluster.delivery.group.reports.survey import Survey
 from holdfast.cluster.names import check_name
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
-from holdfast.rpc.services.groups.lag_rows import read_with_lags
 from holdfast.rpc.services.groups.retries import fill_retry, hide_errors
+from holdfast.rpc.services.groups.surveys import report_on
 from holdfast.storage import topics, views
 from holdfast.storage.archive import NotLoadedError
 from holdfast.storage.port import Reader
@@ -38,23 +41,13 @@ class StuckRecordService(Service):
             raise invalid("limit", f"limit is {request.limit}; the maximum is {MAX_RECORDS}")
         await self._bridge.barrier(timeout)
         await self._policy.catch_up()
-        return await read_with_lags(
-            self._node, lambda: self._find(request), lambda _: [request.group], timeout
-        )
+        find, limit = partial(self._find, request.held_ms / 1000), request.limit or MAX_RECORDS
+        return await report_on(self._node, request.group, find, timeout, limit=limit)
 
-    def _find(self, request: pb.ListStuckRecordsRequest) -> pb.ListStuckRecordsResponse:
-        live = self._node.groups.host().live
-        with self._store.read() as reader:
-            found = find_stuck(
-                reader,
-                request.group,
-                live.groups.get(request.group),
-                now=self._clock.monotonic(),
-                now_us=self._bridge.stamp_us(),
-                held=request.held_ms / 1000,
-                limit=request.limit or MAX_RECORDS,
-            )
-            return pb.ListStuckRecordsResponse(records=[self._describe(reader, each) for each in found])
+    def _find(self, held: float, reader: Reader, survey: Survey) -> pb.ListStuckRecordsResponse:
+        group = self._node.groups.host().live.groups.get(survey.name)
+        found = find_stuck(reader, survey, group, held=held)
+        return pb.ListStuckRecordsResponse(records=[self._describe(reader, each) for each in found])
 
     def _describe(self, reader: Reader, stuck: Stuck) -> pb.StuckRecord:
         name, (topic_id, partition, offset) = stuck.lag.topic, stuck.place

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from holdfast.cluster.delivery.group.reports.diagnosis import diagnose
 from holdfast.errors import UnknownGroupError
 from holdfast.v1 import bus_pb2
 from holdfast.v1.groups_pb2 import Bottleneck, Diagnosis
+from tests.support.diagnoses import diagnosis_of
 from tests.support.live_kit import GROUP, Client, World, definition
 
 from .kit import remove
@@ -16,7 +16,7 @@ KEY, NONE = bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_NONE
 
 
 def look(world: World) -> Diagnosis:
-    return world.read(lambda r: diagnose(r, GROUP, world.leader.groups.get(GROUP), world.now))
+    return diagnosis_of(world)
 
 
 def cause(world: World) -> str:
@@ -73,7 +73,7 @@ def test_a_group_without_members_is_diagnosed():
     world.publish("t", 0, b"")
     assert cause(world) == "NO_MEMBERS"
     with pytest.raises(UnknownGroupError):
-        world.read(lambda r: diagnose(r, "other", None, 0.0))
+        diagnosis_of(world, "other")
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE])
@@ -197,8 +197,7 @@ def look_after(world: World, client: Client, seconds: int) -> Diagnosis:
     for _ in range(seconds // 100):
         client.beat()
         world.advance(100)
-    live = world.leader.groups[GROUP]
-    return world.read(lambda r: diagnose(r, GROUP, live, world.now, world.stamp_us()))
+    return diagnosis_of(world, now_us=world.stamp_us())
 
 
 @pytest.mark.parametrize("ordering", [KEY, NONE, bus_pb2.ORDERING_PARTITION])

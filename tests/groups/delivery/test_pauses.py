@@ -8,10 +8,10 @@ import pytest
 
 from holdfast.client.model.group_diagnosis import from_diagnosis
 from holdfast.cluster.delivery.events import DeliveryPaused
-from holdfast.cluster.delivery.group.reports.diagnosis import diagnose
 from holdfast.cluster.reserve import fits_reserve
 from holdfast.errors import LimitExceededError, StorageFullError
 from holdfast.v1 import bus_pb2
+from tests.support.diagnoses import diagnosis_of
 from tests.support.live_kit import GROUP, Client, Place, World, definition
 
 PARTITION, KEY, NONE = bus_pb2.ORDERING_PARTITION, bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_NONE
@@ -157,9 +157,7 @@ def test_a_member_that_joins_during_a_storage_pause_is_notified(ordering: int) -
 
 
 def test_the_diagnosis_names_a_storage_pause() -> None:
-    world = full().world
-    found = world.read(lambda r: diagnose(r, GROUP, world.leader.groups[GROUP], world.now))
-    words = from_diagnosis(GROUP, found).in_words()
+    words = from_diagnosis(GROUP, diagnosis_of(full().world)).in_words()
     assert "t[0] has stopped, because the brokers have no space for the dead letter of t[0]@0" in words
 
 

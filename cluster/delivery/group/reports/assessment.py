@@ -90,7 +90,10 @@ class Assessment(NamedTuple):
         """List the first failure and the offset of the oldest records of a status that nobody has begun."""
         if status == STUCK and not self.stuck:
             return []
-        by_age = self.lag.failed.by_age(self.now_us if status == STUCK else None)
+        if status == RETRYING:
+            by_age = self.lag.failed.unplanned_by_age(self.now_us)
+        else:
+            by_age = self.lag.failed.by_age(self.now_us if status == STUCK else None)
         found = (it for it in by_age if it[1] not in self.begun and self.has_status(it[1], status))
         return list(islice(found, limit))
 

@@ -20,10 +20,11 @@ _URGENCY = {STUCK: 3, RETRYING: 2, WAITING: 1}
 
 
 def stop_of(
-    partition: GroupPartition, definition: Definition, lag: FlowLag, assessment: Assessment
+    partition: GroupPartition, definition: Definition, assessment: Assessment
 ) -> PartitionStop | None:
     """Describe why a partition has stopped. Return None if it has not, or if no record waits for that."""
-    flow, pause = partition.flow, _pause_of(partition, lag)
+    flow, lag = partition.flow, assessment.lag
+    pause = _pause_of(partition, lag)
     if pause is None:
         return None
     stop = PartitionStop(reason=int(pause.reason), partitions=1)  # type: ignore[arg-type]

@@ -6,18 +6,14 @@ import heapq
 from typing import NamedTuple
 
 from holdfast.cluster.delivery.group.live_group import LiveGroup
-from holdfast.cluster.delivery.group.reports.assessment import RETRYING, STUCK, assess
-from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
+from holdfast.cluster.delivery.group.reports.survey import Survey
+from holdfast.cluster.delivery.log.lag import FlowLag, Key, LagReader
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.common.places import PlaceById
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
 from holdfast.v1.groups_pb2 import RecordStatus
-
-#: A search starts no further partition once it has read this many rows.
-_MAX_ROWS = 20_000
-_URGENCY = {STUCK: 0, RETRYING: 1}
 
 
 class Stuck(NamedTuple):
@@ -32,33 +28,32 @@ class Stuck(NamedTuple):
     held_up: int = 0
 
 
-def find_stuck(
-    reader: Reader, name: str, group: LiveGroup | None, *, now: float, now_us: int, held: float, limit: int
-) -> list[Stuck]:
+def find_stuck(reader: Reader, survey: Survey, group: LiveGroup | None, *, held: float) -> list[Stuck]:
     """Return the records that have failed or are held for long: the stuck ones first, and then the oldest.
 
     Args:
+        survey: a finished survey, whose ``limit`` bounds the list.
         group: None: nobody is a member.
-        now, now_us: the present on the group's clock, and along the log.
         held: seconds after which a record that has not failed counts, if it is its member's oldest.
 
     Raises:
-        UnknownGroupError: there is none of this name.
         DamagedRowError: a row that is needed is damaged.
     """
-    lags, found, looked = LagReader(reader), list[Stuck](), 0
-    for lag in lags.group(name):
-        listed: set[Holder | None] = set()
-        assessed = assess(lags, lag, group, now, now_us)
-        for offset in dict.fromkeys((*lag.failed.offsets, *assessed.begun)):
-            it, retry = assessed.get(offset), lags.retry(lag, offset)
-            if it and (retry or (it.held >= held and it.holder not in listed)):
-                found.append(Stuck(it.since_us(now_us), lag, (*lag.key, offset), retry, it.status))
-                listed.add(None if retry else it.holder)
-        if (looked := looked + 1 + lag.retrying) >= _MAX_ROWS:
-            break
-    first = heapq.nsmallest(limit, found, key=lambda it: (_URGENCY.get(it.status, 2), it.since_us, it.place))
-    return [_complete(each, group) for each in first]
+    found, listed = list(survey.urgent), set[tuple[Key, Holder | None]]()
+    for each in survey.begun():
+        record = each.assessed
+        if record.first_failed_us is not None:
+            found.append(each)
+        elif record.held >= held and (each.lag.key, record.holder) not in listed:
+            found.append(each)
+            listed.add((each.lag.key, record.holder))
+    lags, first = LagReader(reader), list[Stuck]()
+    for lag, offset, record, since_us in heapq.nsmallest(survey.limit, found, key=lambda it: it.rank):
+        retry = lags.retry(lag, offset)
+        # A failed record without a row has been settled since the survey saw it.
+        if retry or record.first_failed_us is None:
+            first.append(_complete(Stuck(since_us, lag, (*lag.key, offset), retry, record.status), group))
+    return first
 
 
 def member_name(group: LiveGroup, holder: Holder) -> str:
@@ -85,7 +80,9 @@ def _complete(stuck: Stuck, group: LiveGroup | None) -> Stuck:
         if lease is not None:
             queue = queues.queues.get(lease.queue_id) or ()
         else:
-            queue = next((each for each in queues.queues.values() if each and each[0] == offset), ())
+            row = flow.retrying.get(offset)
+            queue = (row and queues.queues.get(row.queue_id)) or ()
+            queue = queue if queue and queue[0] == offset else ()
         in_run = 0 if lease is None else queues.shared.get(lease.queue_id, 0)
         stuck = stuck._replace(held_up=in_run + len(queue) - (lease is None and bool(queue)))
     return stuck._replace(member=member)
