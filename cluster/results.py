@@ -28,7 +28,7 @@ class Role(StrEnum):
 
 
 class NamedRecords(NamedTuple):
-    """Names the records of one partition on which an operator has acted in a group. The offsets ascend."""
+    """Names the records of one partition whose rows in a group have changed. The offsets ascend."""
 
     group: str
     topic_id: int
@@ -36,8 +36,14 @@ class NamedRecords(NamedTuple):
     offsets: tuple[int, ...]
 
 
+class SameRetries(NamedTuple):
+    """Names a changed group whose retry rows are as before, except for settled records and new fences."""
+
+    group: str
+
+
 #: A group's name says that any of its rows may have changed.
-GroupChange = str | NamedRecords
+GroupChange = str | NamedRecords | SameRetries
 
 
 class Completed(msgspec.Struct, frozen=True):

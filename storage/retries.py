@@ -86,6 +86,12 @@ def read(r: Reader, flow: bytes, offset: int) -> RetryRow | None:
     return None if value is None else _decode(value)
 
 
+def read_head(r: Reader, flow: bytes, offset: int) -> RetryHead | None:
+    """Return what ``read`` returns, but without errors and traceback."""
+    value = r.get(Table.RETRIES, flow + _OFFSET.pack(offset))
+    return None if value is None else _decode_head(value)
+
+
 def write(w: Writer, flow: bytes, offset: int, row: RetryRow) -> None:
     """Set the row of a record; errors beyond the bounds are cut."""
     errors = [(at, cut(text).encode()) for at, text in row.errors[-MAX_ERRORS:]]

@@ -52,6 +52,8 @@ from holdfast.chaos.sim.environment.disk import SimStore
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
+from holdfast.cluster.delivery.partition.retrying import Retrying
+from holdfast.cluster.delivery.partition.settled import Settled
 from holdfast.cluster.delivery.settling.settling import Settlement, Settling
 from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.cures import ALL, Cures
@@ -138,8 +140,9 @@ def _offsets_go_back() -> AbstractContextManager[None]:
 def _start_beyond() -> AbstractContextManager[None]:
     stock = FlowRows.load
 
-    def load(self: FlowRows, floor: int, chunks: Any, rows: Any) -> None:
-        stock(self, floor + 2 if floor else 0, chunks, rows)
+    def load(self: FlowRows, window: Settled, retrying: Retrying) -> None:
+        window.raise_floor(window.floor + 2 if window.floor else 0)
+        stock(self, window, retrying)
 
     return replaced(FlowRows, "load", load)
 

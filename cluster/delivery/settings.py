@@ -78,6 +78,10 @@ class DeliverySettings:
     max_replays: int = 1_000
     #: A proposal or a read barrier for a session times out after this many seconds.
     call_timeout: float = 5.0
+    #: The leader loads this many retry rows in one step, at about 3 us each. A larger group takes several
+    #: steps, with a pause of this many seconds between them.
+    retries_per_step: int = 2_000
+    step_pause: float = 0.002
     #: How long a member keeps its leases after its stream has ended, in seconds.
     rejoin: float = 1.5
     #: How long a member may take to finish its records of a partition that moves, in seconds.

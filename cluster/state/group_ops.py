@@ -7,6 +7,7 @@ from itertools import islice
 from holdfast.cluster import group_definition
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.names import check_group_name
+from holdfast.cluster.results import SameRetries
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
 from holdfast.cluster.state.group_view import definition_of, group_message, stored, unknown_group
@@ -79,7 +80,7 @@ def put_group(context: EntryContext, op: log_pb2.PutGroupOp) -> log_pb2.OpResult
     if context.level >= REVISIONS.level:
         about.revision = generation
     groups.write(w, name, GroupRow(row.held, generation, about.SerializeToString(deterministic=True)))
-    context.groups_changed.add(name)
+    context.groups_changed.add(SameRetries(name))
     note_move(context, name)
     follow_definition(context, about)
     return _result(context, name)
@@ -99,7 +100,7 @@ def pause_group(context: EntryContext, op: log_pb2.PauseGroupOp) -> log_pb2.OpRe
     if op.paused != bool(about.paused_at_us):
         about.paused_at_us = context.time_us if op.paused else 0
         groups.write(w, name, GroupRow(row.held, row.generation, about.SerializeToString(deterministic=True)))
-        context.groups_changed.add(name)
+        context.groups_changed.add(SameRetries(name))
         follow_definition(context, about)
     return _result(context, name)
 

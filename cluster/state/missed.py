@@ -12,6 +12,7 @@ from functools import cache
 from msgspec.structs import replace
 
 from holdfast.cluster.names import is_hidden
+from holdfast.cluster.results import SameRetries
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.group_positions import floors_of, indexed_start
 from holdfast.cluster.state.group_view import stored
@@ -139,7 +140,7 @@ def count_gap(context: EntryContext, group: str, topic: TopicRow, count: int) ->
     if (row := _visible_group(context.w, group)) is not None:
         _add(context.w, group, row, count, topic.name, context.time_us)
         # Make the coordinator read the group's row again, so that it warns the members of the missed records.
-        context.groups_changed.add(group)
+        context.groups_changed.add(SameRetries(group))
 
 
 def _visible_group(r: Reader, name: str) -> GroupRow | None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from holdfast.cluster.names import check_name, check_replay_name
+from holdfast.cluster.results import SameRetries
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import too_many
 from holdfast.cluster.state.group_view import stored, unknown_group
@@ -97,7 +98,7 @@ def cancel_replay(context: EntryContext, op: log_pb2.CancelReplayOp) -> log_pb2.
         group_members.delete(w, replay.hidden_group, member)
     groups.forget(w, replay.hidden_group)
     definitions.delete(w, Kind.REPLAY, replay.name)
-    context.groups_changed |= {replay.group, replay.hidden_group}
+    context.groups_changed |= {SameRetries(replay.group), replay.hidden_group}
     return log_pb2.OpResult()
 
 
@@ -169,7 +170,7 @@ def follow_definition(context: EntryContext, live: log_pb2.GroupRow) -> None:
     groups.write(
         w, replay.hidden_group, GroupRow(row.held, generation, about.SerializeToString(deterministic=True))
     )
-    context.groups_changed.add(replay.hidden_group)
+    context.groups_changed.add(SameRetries(replay.hidden_group))
 
 
 def add_counts(
@@ -250,5 +251,5 @@ def _set_latest(w: Writer, group: str, name: str) -> None:
 
 def _store(context: EntryContext, replay: StoredReplay) -> log_pb2.OpResult:
     definitions.write(context.w, Kind.REPLAY, replay.name, replay.row.SerializeToString(deterministic=True))
-    context.groups_changed |= {replay.group, replay.hidden_group}
+    context.groups_changed |= {SameRetries(replay.group), SameRetries(replay.hidden_group)}
     return log_pb2.OpResult()

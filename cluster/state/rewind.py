@@ -13,6 +13,7 @@ from itertools import islice
 import msgspec
 
 from holdfast.cluster.group_definition import DAY_MS
+from holdfast.cluster.results import NamedRecords
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.transact import LONGEST_KEEP_MS
 from holdfast.errors import InvalidArgumentError
@@ -73,7 +74,7 @@ def _retry(context: EntryContext, key: bytes) -> bool:
         errors=tuple((min(at, now_us), text) for at, text in row.errors),
     )
     retries.write(context.w, flow, offset, rewound)
-    context.groups_changed.add(group)
+    context.groups_changed.add(NamedRecords(group, topic_id, partition, (offset,)))
     return True
 
 

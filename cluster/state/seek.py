@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from holdfast.cluster.names import check_group_name
+from holdfast.cluster.results import SameRetries
 from holdfast.cluster.state.context import EntryContext
 from holdfast.cluster.state.flow_checks import check_flow_room, check_partitions, check_position
 from holdfast.cluster.state.group_view import group_message, unknown_group
@@ -67,7 +68,7 @@ def seek_group(context: EntryContext, op: log_pb2.SeekGroupOp) -> log_pb2.OpResu
         done.append(goal)
     groups.commit_offsets(w, name, [CommittedOffset(g.topic_id, g.partition, g.offset) for g in done])
     groups.set_generation(w, name, generation)
-    context.groups_changed.add(name)
+    context.groups_changed.add(SameRetries(name))
     note_move(context, name)
     result = log_pb2.OpResult(
         group=group_message(w, name, members=False, partitions=False), more=len(done) < len(goals)

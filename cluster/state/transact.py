@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from holdfast.cluster.names import HIDDEN_PREFIX, check_group_name, check_name, replay_of
+from holdfast.cluster.results import SameRetries
 from holdfast.cluster.state import flow_rules
 from holdfast.cluster.state import idempotency as idempotency_rules
 from holdfast.cluster.state.append import Checked, check_append, store_append
@@ -238,7 +239,7 @@ def _store(
         if op.unleased and _is_defined(context, edit.group):
             # The coordinator must reload the group, because it may have leased these records. A group without
             # a definition has no leases.
-            context.groups_changed.add(edit.group)
+            context.groups_changed.add(SameRetries(edit.group))
     store_delays(context, op.delays, delayed_start, result.transact)
     for each in op.routed:
         count_routed(w, each.route, each.records)

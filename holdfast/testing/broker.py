@@ -43,7 +43,7 @@ NODE_ID = "test"
 #: The number of partitions of a topic that is created on first use.
 PARTITIONS = 3
 #: Nothing waits to be batched, because a test has no other traffic.
-_SETTINGS = DeliverySettings(commit_delay=0.0, settle_delay=0.0, credit_linger=0.0)
+_SETTINGS = DeliverySettings(commit_delay=0.0, settle_delay=0.0, credit_linger=0.0, retries_per_step=1 << 62)
 _PAGE = 1_024
 _PAGE_BYTES = 1 << 20
 

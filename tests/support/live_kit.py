@@ -101,6 +101,7 @@ class World:
         w, index = self.store.writer(), self.index + 1
         journal.append(w, index, 1, journal.EntryKind.COMMAND, entry)
         applied = self.machine.apply(w, index, entry)
+        self.changes = applied.groups_changed
         journal.set_commit(w, index)
         journal.set_applied(w, index)
         if self.show_at_once:
@@ -120,6 +121,12 @@ class World:
     def do(self, op: bytes) -> log_pb2.OpResult:
         (result,) = self.apply(op)
         assert not result.HasField("error"), result.error
+        return result
+
+    def change(self, **op: Any) -> log_pb2.OpResult:
+        """Apply an operation from outside the group, and tell the leader what it has changed."""
+        result = self.do(encode_op(log_pb2.Op(**op)))
+        self.leader.changed(self.changes, self.index)
         return result
 
     def create(self, name: str, partitions: int = 1, **limits: int) -> None:
@@ -337,14 +344,11 @@ class World:
     def seek(self, topic: str, partition: int, offset: int) -> None:
         op = log_pb2.SeekGroupOp(group=GROUP)
         op.flows.add(topic_id=self.topics[topic], partition=partition, offset=offset)
-        self.do(encode_op(log_pb2.Op(seek_group=op)))
-        self.leader.changed([GROUP], self.index)
+        self.change(seek_group=op)
 
     def define(self, **fields: Any) -> None:
         """Somebody redefines the group."""
-        op = log_pb2.PutGroupOp(group=GROUP, definition=definition(**fields))
-        self.do(encode_op(log_pb2.Op(put_group=op)))
-        self.leader.changed([GROUP], self.index)
+        self.change(put_group=log_pb2.PutGroupOp(group=GROUP, definition=definition(**fields)))
 
     def reshapes(self) -> list[log_pb2.ReshapeOp]:
         return [op.reshape for op in self.proposed if op.WhichOneof("op") == "reshape"]

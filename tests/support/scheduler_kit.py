@@ -8,10 +8,13 @@ from types import SimpleNamespace
 
 from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.configuration import Configuration, Member
+from holdfast.cluster.delivery.fetching.catch_up import CatchUp
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
+from holdfast.cluster.delivery.group.store.retry_loader import LoadedFlow
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.delivery.log.group_rows import StoredFlow
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import FlowEvent
 from holdfast.cluster.delivery.partition.leases import Holder
@@ -143,11 +146,15 @@ class Log:
     def load(self, flow: Flow) -> None:
         """Fill an empty flow."""
         number = flow.key[1]
-        flow.load(self.floor(number), self._chunks(number), self.retries(number).items())
+        loaded = LoadedFlow(StoredFlow(self.floor(number), chunks=self._chunks(number)))
+        loaded.add(list(self.retries(number).items()))
+        flow.load(loaded.window, loaded.retrying)
 
     def reload(self, flow: Flow, charged: set[int]) -> None:
         number = flow.key[1]
-        flow.reload(self.floor(number), self._chunks(number), self.retries(number).items(), charged)
+        flow.reload_settled(self.floor(number), self._chunks(number))
+        rows = dict.fromkeys(flow.retrying) | self.retries(number)
+        flow.reload_records(self.floor(number), (), rows, charged)
 
     def seek(self, partition: int, floor: int) -> None:
         op = log_pb2.SeekGroupOp(group=GROUP)
@@ -232,6 +239,7 @@ class OneGroup:
     def __init__(self, definition: Definition) -> None:
         self.definition = definition
         self.settings = DeliverySettings(credit_linger=0.0)
+        self.catch_up = CatchUp(1 << 62)
         self.search = SuspectSearch()
         self.skips = SimpleNamespace(judges=lambda flow, state: False)
         self.flows: dict[int, Flow] = {}

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from holdfast.cluster.commands import encode_entry, encode_op
+from holdfast.cluster.results import SameRetries
 from holdfast.cluster.state.events import GroupCreated
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import StorageFullError
@@ -410,7 +411,7 @@ def test_consuming_unleased_records_marks_a_defined_group_as_changed(replica: Re
     put = log_pb2.PutGroupOp(group="defined", definition=definition)
     replica.do(encode_op(log_pb2.Op(put_group=put)))
     for unleased, group, told in (
-        (True, "defined", {"defined"}),
+        (True, "defined", {SameRetries("defined")}),
         (True, "g", set()),
         (False, "defined", set()),
     ):

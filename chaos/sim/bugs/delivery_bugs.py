@@ -35,6 +35,7 @@ from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
 from holdfast.cluster.delivery.group.shared.progress import FlowProgress
 from holdfast.cluster.delivery.group.store.answers import ProposalOutcomes
 from holdfast.cluster.delivery.group.store.loading import Loading
+from holdfast.cluster.delivery.group.store.retry_loader import LoadedFlow
 from holdfast.cluster.delivery.log.group_rows import GroupRows
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership import rebalance
@@ -64,7 +65,7 @@ from holdfast.cluster.state.flow_rules import FlowEdit
 from holdfast.common.offset_runs import Range
 from holdfast.storage import idempotency, retries, snapshot
 from holdfast.storage.port import Table, Writer
-from holdfast.storage.retries import RetryRow, State
+from holdfast.storage.retries import RetryHead, RetryRow, State
 from holdfast.v1 import log_pb2
 
 # -- what is kept where --------------------------------------------------------
@@ -110,20 +111,16 @@ def _attempts_in_memory() -> AbstractContextManager[None]:
 
 def _due_in_memory() -> AbstractContextManager[None]:
     """A new leader takes what waits for due."""
-    stock = Flow.load
+    stock = LoadedFlow.add
 
-    def load(
-        self: Flow, floor: int, chunks: Iterable[tuple[int, int]], rows: Iterable[tuple[int, RetryRow]]
-    ) -> None:
+    def add(self: LoadedFlow, rows: list[tuple[int, RetryHead]]) -> None:
         timed = (State.WAITING, State.PARKED)
         stock(
             self,
-            floor,
-            chunks,
             [(at, msgspec.structs.replace(row, due_us=0) if row.state in timed else row) for at, row in rows],
         )
 
-    return replaced(Flow, "load", load)
+    return replaced(LoadedFlow, "add", add)
 
 
 def _dead_apart() -> AbstractContextManager[None]:

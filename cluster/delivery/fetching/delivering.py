@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from holdfast.cluster.delivery.fetching.catch_up import CatchUp
 from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import FlowEvent
@@ -44,6 +45,11 @@ class Delivering(Protocol):
     @property
     def search(self) -> SuspectSearch:
         """Return the state of the search for a record that kills members."""
+        ...
+
+    @property
+    def catch_up(self) -> CatchUp:
+        """Return the pace at which cursors may pass failed records."""
         ...
 
     @property

@@ -103,7 +103,7 @@ def _choose(
     """Lease suspects, or else other records. During a rest, a lone suspect goes last."""
     search = group.search
     holds_suspects = search.review(holder)
-    failing = [flow for flow in flows if len(flow.retrying)]
+    failing = [flow for flow in flows if flow.may_send_retries]
     if holder.suspect_turns.is_new:
         _rest_after_crashes(group, holder, failing, now, stamp_us)
     rests = holder.suspect_turns.rests(now)
@@ -135,7 +135,7 @@ def _rest_after_crashes(
     if is_owner and holder.in_flight:
         return
     # The downtime comes from the stored retry rows, as the leader forgets an empty group.
-    rows = (flow.retrying.get(offset) for flow in failing for offset in flow.retrying)
+    rows = (row for flow in failing for row in flow.retrying.suspect_rows)
     seconds = holder.suspect_turns.rest_after_crashes(rows, stamp_us, now)
     # This debt holds back ordinary retries for the first half of the rest, because one slow retry could
     # otherwise use up the whole rest.

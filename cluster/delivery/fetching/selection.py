@@ -5,9 +5,11 @@ Each flow chooses its own records; see ``Flow.send_first_attempts`` and ``Flow.p
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
+from itertools import islice
+from math import ceil
 
 from holdfast.cluster.delivery.fetching.draft import Draft
 from holdfast.cluster.delivery.fetching.fetched import Fetched
@@ -22,6 +24,8 @@ from holdfast.storage.damage import DamagedRowError
 #: If another member died or fell silent with some records, a handler holds at most this many of them. A
 #: handler with a higher concurrency may hold as many as it handles at once.
 _FEW_LOST = 16
+#: A breaker's trial is chosen among about this many retries: the newest of each partition.
+_TRIAL_CANDIDATES = 4_096
 
 
 class Selection:
@@ -51,6 +55,19 @@ class Selection:
             return flows
         return () if is_limited else [flow for flow in flows if flow.key not in waiting]
 
+    def _must_rest(self, flow: Flow) -> bool:
+        """Tell whether a flow's cursor has failed records ahead, and may not pass them now."""
+        return self._group.catch_up.rests_until is not None and flow.hides_suspects
+
+    @contextmanager
+    def _counting_failed(self, flow: Flow) -> Iterator[None]:
+        """Count the failed records that a flow's cursor passes in this block."""
+        before = flow.cursor
+        try:
+            yield
+        finally:
+            self._group.catch_up.count(len(flow.retrying.within(before, flow.cursor)), self._draft.now)
+
     # -- suspects -----------------------------------------------------------
 
     def with_suspects(self, flows: Sequence[Flow]) -> list[Flow]:
@@ -59,10 +76,11 @@ class Selection:
         for flow in flows:
             # A new leader can send a suspect only once the cursor has passed it. Advance the cursor now,
             # before other records use up the member's credits.
-            if flow.hides_suspects:
+            if flow.hides_suspects and not self._must_rest(flow):
                 with suppress(NotLoadedError, DamagedRowError):  # ``from_all`` reports these errors.
                     if fetch := open_fetch(self._draft, flow):
-                        flow.pass_begun(fetch)
+                        with self._counting_failed(flow):
+                            flow.pass_begun(fetch)
             if flow.due_suspects(self._holder, self._stamp_us):
                 found.append(flow)
         return found
@@ -99,7 +117,7 @@ class Selection:
     def from_all(self, flows: Sequence[Flow], retries_first: int) -> Fetched | None:
         """Lease retries up to their share of the member, then first attempts, then further retries."""
         draft, holder, share = self._draft, self._holder, self._holder.share
-        failing = [flow for flow in flows if len(flow.retrying)]
+        failing = [flow for flow in flows if flow.may_send_retries]
         gives_way = holder.is_stalled and self._may_starve_others()
         # A handler also gives its records back when it pauses for a hanging call. It begins a delivery in the
         # order of the partitions, so a retry in the same delivery could overtake those records each time.
@@ -144,13 +162,14 @@ class Selection:
 
     def _lease_trial(self, flows: Sequence[Flow]) -> None:
         """Lease the retry with the fewest failures as a breaker's trial: older ones may be bad records."""
+        share = _TRIAL_CANDIDATES / max(sum(len(flow.retrying) for flow in flows), 1)
         # Ignore these errors here, because the ordinary search for retries follows and reports them.
         with suppress(NotLoadedError, DamagedRowError):
             due = [
                 (row.attempts, -offset, fetch)
                 for flow in flows
                 if (fetch := open_fetch(self._draft, flow))
-                for offset in flow.retrying
+                for offset in islice(reversed(flow.retrying), ceil(share * len(flow.retrying)))
                 if (row := flow.retrying.get(offset)) and flow.may_retry(offset, self._holder, self._stamp_us)
             ]
             if due:
@@ -197,7 +216,7 @@ class Selection:
                 break
             judged, allowance, withheld = flows[at].judged, draft.allowance, 0
             try:
-                if fetch := open_fetch(draft, flows[at]):
+                if not self._must_rest(flows[at]) and (fetch := open_fetch(draft, flows[at])):
                     withheld = self._withhold(flows[at])
                     self._lease_from(fetch)
             except NotLoadedError as miss:
@@ -220,7 +239,8 @@ class Selection:
         """Lease the first attempts of one flow, and report what that has changed in the flow."""
         flow, may_find_suspects = fetch.flow, fetch.flow.hides_suspects
         suspects = len(flow.due_suspects(self._holder, self._stamp_us)) if may_find_suspects else 0
-        flow.send_first_attempts(fetch)
+        with self._counting_failed(flow) if may_find_suspects else nullcontext():
+            flow.send_first_attempts(fetch)
         # Under a new leader a suspect becomes eligible only when the cursor reaches it. Have the member
         # fetch again, because nothing else may wake it.
         if may_find_suspects:

@@ -15,10 +15,9 @@ from holdfast.cluster.group_definition import Definition, to_message
 from holdfast.cluster.state.group_positions import indexed_start
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.errors import LimitExceededError, UnknownTopicError
-from holdfast.storage import acks, flows, group_members, groups, partitions, retries, topics, views
+from holdfast.storage import acks, flows, group_members, groups, partitions, topics, views
 from holdfast.storage.group_members import MemberRow
 from holdfast.storage.port import Reader
-from holdfast.storage.retries import RetryRow
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -42,7 +41,7 @@ class StoredFlow(msgspec.Struct):
     owner: str = ""
     restart: Restart = Restart()
     chunks: list[tuple[int, int]] = msgspec.field(default_factory=list)
-    retries: list[tuple[int, RetryRow]] = msgspec.field(default_factory=list)
+    retrying: int = 0  # The group has this many retry rows here, including stale ones below the floor.
     lost: tuple[int, ...] = ()
 
 
@@ -71,7 +70,7 @@ class GroupRows(msgspec.Struct):
 
 
 def read_group(reader: Reader, name: str) -> GroupRows | None:
-    """Read all rows of a group, by prefix scans; return None if there is no such group.
+    """Read the rows of a group except its retries, by prefix scans; return None if there is no such group.
 
     Raises:
         StorageError: a row does not parse.
@@ -90,17 +89,13 @@ def read_group(reader: Reader, name: str) -> GroupRows | None:
         if flow_rows is not None:
             # A member that has left owns nothing, whatever the row still says.
             flow_rows.fence, flow_rows.owner = flow.fence, flow.owner if flow.owner in living else ""
+            flow_rows.retrying = flow.retrying
             flow_rows.restart = Restart(flow.restart_index, flow.restart_offset)
             flow_rows.lost = flow.lost or ((0, flow.lost_below) if flow.lost_below else ())
     for topic_id, partition, chunk, value in acks.scan_group(reader, name):
         flow_rows = by_partition.get((topic_id, partition))
         if flow_rows is not None:
             flow_rows.chunks.append((chunk, value))
-    for topic_id, partition, offset, retry in retries.scan_group(reader, name):
-        flow_rows = by_partition.get((topic_id, partition))
-        # Rows below the floor are stale: they are deleted a few at a time.
-        if flow_rows is not None and offset >= flow_rows.floor:
-            flow_rows.retries.append((offset, retry))
     return GroupRows(
         row.generation,
         group_definition.check(about.definition) if about.HasField("definition") else None,

@@ -250,7 +250,7 @@ class FairFlow(KeyedFlow):
     def pick_retry(self, fetch: Fetch, rivals: Sequence[Flow]) -> Pick | None:
         """Lease the next tenant's retry. It shares the tenant's limits with first attempts in ``rivals``."""
         find, holder, lease, stamp_us = fetch.columns, fetch.holder, fetch.lease, fetch.stamp_us
-        self._queue_due_retries(find, stamp_us)
+        self._queue_due_retries(fetch)
         for _ in range(len(self.due.turns)):
             if (tenant := self.due.next()) is None:
                 break
@@ -265,22 +265,23 @@ class FairFlow(KeyedFlow):
                 return found[:2]
         return None
 
-    def _queue_due_retries(self, find: Find, stamp_us: int) -> None:
+    def _queue_due_retries(self, fetch: Fetch) -> None:
         """Queue the due retries by tenant. Those that were given back go first, in their order."""
         given_back: list[tuple[int, int]] = []
         try:
-            while (due := self.retrying.next_due(stamp_us)) is not None:
+            while fetch.looks_left > 0 and (due := self.retrying.next_due(fetch.stamp_us)) is not None:
+                fetch.count_looks(1)
                 row = self.retrying.get(due)
                 assert row is not None, "what is due has a row"
                 tenant = tenant_of_queue(row.queue_id) or row.tenant
-                tenant = tenant or find(due).tenants(self.fair_by).tenant_at(due)
+                tenant = tenant or fetch.columns(due).tenants(self.fair_by).tenant_at(due)
                 if row.was_given_back:
                     given_back.append((tenant, due))
                 else:
                     self.due.add_again(tenant, due)
                 self.retrying.take_due()
         finally:
-            # These records have left the heap, so they must be queued even if ``find`` has failed.
+            # These records have left the heap, so they must be queued even if a read has failed.
             for tenant, due in reversed(given_back):
                 self.due.add_first(tenant, due)
 

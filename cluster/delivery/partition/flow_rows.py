@@ -15,19 +15,21 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from bisect import bisect_right
-from collections.abc import Collection, Iterable, Sequence
+from collections import deque
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from holdfast.cluster.delivery.log.group_rows import Restart
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.cluster.delivery.partition.leases import Holder, Leases
+from holdfast.cluster.delivery.partition.limiter import UNLIMITED
 from holdfast.cluster.delivery.partition.outcomes import Charged
 from holdfast.cluster.delivery.partition.retrying import Retrying
 from holdfast.cluster.delivery.partition.settled import Settled
 from holdfast.cluster.delivery.partition.unstored_acks import UnstoredAcks
 from holdfast.cluster.group_definition import Definition
 from holdfast.common.offset_runs import Range
-from holdfast.storage.retries import RetryRow, State
+from holdfast.storage.retries import RetryHead, State
 
 _NO_STOP = 1 << 63
 
@@ -88,77 +90,64 @@ class FlowRows(ABC):
         #: holds the offsets of those leases that members have acked or nacked meanwhile.
         self._transactions: list[Holder] = []
         self._let_go: set[int] = set()
-        self._dying: list[int] = []
+        self._dying: deque[int] = deque()
+        #: If true, ``_dying`` may lack records that were exhausted at a load, or are under a new limit.
+        self._may_lack_dying = False
         #: At least this many offsets below the cursor are settled.
         self._passed = 0
         self.max_unacked = self._max_ahead = 0
         self.max_retrying = 0
         self.redefine(definition)
 
-    def load(
-        self, floor: int, chunks: Iterable[tuple[int, int]], rows: Iterable[tuple[int, RetryRow]]
-    ) -> None:
-        """Load the stored state into a flow that has not delivered anything yet.
-
-        Args:
-            chunks: ``(chunk, bits)``, as ``storage.acks`` has them.
-            rows: ``(offset, row)``, as ``storage.retries`` has them.
-        """
-        self.durable = floor
-        self.window.load(floor, chunks)
-        self.retrying.load((offset, row) for offset, row in rows if offset not in self.window)
-        self._dying = [offset for offset in self.retrying if self.retrying.exhausted(offset)]
-        self.cursor = self.window.floor
-        self.seen = max(self._settled_top, self.retrying.top)
+    def load(self, window: Settled, retrying: Retrying) -> None:
+        """Adopt the stored state in a new flow, or after ``seek``. This looks at no record."""
+        retrying.max_attempts = self.retrying.max_attempts
+        self.window, self.retrying = window, retrying
+        self.cursor = self.durable = window.floor
+        self.seen = max(self.seen, self._settled_top, retrying.top)
+        self._may_lack_dying = retrying.may_have_exhausted
         self.at_end = False
         self.rewritten_at = 0
 
-    def reload(
-        self,
-        floor: int,
-        chunks: Iterable[tuple[int, int]],
-        rows: Iterable[tuple[int, RetryRow]],
-        charged: Collection[int],
-    ) -> None:
-        """Merge in the stored state, once the outcome of every proposal is decided.
+    def reload_settled(self, floor: int, chunks: Iterable[tuple[int, int]]) -> None:
+        """Merge in the stored floor and acks, once the outcome of every proposal is decided.
 
         Records that are settled in memory stay settled, stored or not; leases stay.
 
         Args:
-            charged: records for which a charge is still to be proposed.
+            chunks: ``(chunk, bits)``, as ``storage.acks`` has them.
         """
-        stored = dict(rows)
+        added = self.window.merge(floor, chunks)
+        self.settled_in_log(added if len(self.retrying) else ())
+        self.reload_records(self.window.floor, (), {}, ())
         self.rewritten_at = 0
-        self.window.merge(floor, chunks)
-        self.raise_floor(self.window.floor)
-        self.seen = max(self.seen, self._settled_top)
-        for offset in list(self.retrying):
-            if offset in self.window:
-                self._forget_row(offset)
-            elif offset not in stored and offset not in charged:
-                self.unfail(offset)
-        self._take_rows(stored.items(), charged)
 
     def reload_records(
         self,
         floor: int,
         settled: Iterable[Range],
-        rows: Iterable[tuple[int, RetryRow]],
+        rows: Mapping[int, RetryHead | None],
         charged: Collection[int],
     ) -> None:
-        """Merge in the stored floor and the stored state of some records, by the rules of ``reload``."""
+        """Merge in the stored floor and the stored state of some records, by the rules of ``reload_settled``.
+
+        Args:
+            rows: the retry row of each unsettled record, or None if it has none.
+            charged: records for which a charge is still to be proposed.
+        """
         seen = self.seen
         self.settled_in_log(settled)
         self.raise_floor(floor)
         self.seen = max(self.seen, self._settled_top)
-        self._take_rows(rows, charged)
+        for offset, row in rows.items():
+            if offset in self.window or offset in charged:
+                continue
+            if row is None:
+                self.unfail(offset)
+            else:
+                self.result(offset, row.attempts, row.state, row.due_us, row.queue_id, row.width)
         if self.seen > seen:
             self.rewritten_at = 0  # The records that ``seen`` has passed may have been removed.
-
-    def _take_rows(self, rows: Iterable[tuple[int, RetryRow]], charged: Collection[int]) -> None:
-        for offset, row in rows:
-            if offset not in self.window and offset not in charged:
-                self.result(offset, row.attempts, row.state, row.due_us, row.queue_id, row.width)
 
     def seek(self, floor: int) -> None:
         """Move the flow to a new position: forget acks and retries, and void all leases.
@@ -167,7 +156,7 @@ class FlowRows(ABC):
         """
         self.durable = floor
         self.window.load(floor, ())
-        self.retrying.load(())
+        self.retrying = Retrying(self.retrying.max_attempts)
         self.cursor = self.seen = self.judged = self._passed = floor
         self.rewritten_at, self.lost = 0, ()
         self.at_end = False
@@ -184,9 +173,9 @@ class FlowRows(ABC):
         self.max_unacked = definition.max_unacked
         self._max_ahead = definition.max_ahead
         self.max_retrying = definition.max_retrying
-        self.retrying.max_attempts = definition.max_attempts
-        for offset in self.retrying:
-            self._arm(offset)
+        if self.retrying.max_attempts != definition.max_attempts:
+            self.retrying.max_attempts = definition.max_attempts
+            self._may_lack_dying = self.retrying.may_have_exhausted
 
     def touch(self) -> None:
         """Note that records were appended to the partition."""
@@ -268,17 +257,26 @@ class FlowRows(ABC):
 
     @property
     def dying(self) -> bool:
-        """Tell whether ``take_dying`` would return a record."""
-        return any(map(self.retrying.exhausted, self._dying))
+        """Tell whether ``take_dying`` has work."""
+        return self._may_lack_dying or bool(self._dying)
 
-    def take_dying(self) -> list[Charged]:
-        """Charge the records that have used all their attempts, and return them for dead-lettering."""
-        dying, self._dying = self._dying, []
-        return [self.recharge(offset) for offset in dying if self.retrying.exhausted(offset)]
+    def take_dying(self, most: int = UNLIMITED) -> list[Charged]:
+        """Charge up to ``most`` records that have used all attempts, and return them for dead-lettering."""
+        if self._may_lack_dying:
+            self._may_lack_dying = False
+            for offset in self.retrying.all_exhausted():
+                self._arm(offset)
+        charges: list[Charged] = []
+        while self._dying and len(charges) < most:
+            if self.retrying.exhausted(offset := self._dying.popleft()):
+                charges.append(self.recharge(offset))
+            elif offset in self.retrying:
+                self._arm(offset)  # A higher limit has given the record further attempts.
+        return charges
 
-    def let_go(self, stamp_us: int) -> list[Charged]:
-        """Charge the records whose parking time is over, and return them so that the log unparks them."""
-        return [self.recharge(offset) for offset in self.retrying.over_parks(stamp_us)]
+    def let_go(self, stamp_us: int, most: int = UNLIMITED) -> list[Charged]:
+        """Charge up to ``most`` records whose parking time is over, and return them for the log to unpark."""
+        return [self.recharge(offset) for offset in self.retrying.over_parks(stamp_us, most)]
 
     def spend(self, first: int, end: int) -> None:
         """Settle a run before it is sent, without a lease, for ``at_most_once``."""
@@ -318,6 +316,11 @@ class FlowRows(ABC):
     def idle(self) -> bool:
         """Tell whether the flow has nothing to deliver to any member, and no pause to report."""
         return self.at_end and not len(self.retrying) and self.pause is None
+
+    @property
+    def may_send_retries(self) -> bool:
+        """Tell whether the flow has failed records, and ``take_dying`` has set the exhausted ones aside."""
+        return len(self.retrying) > 0 and not self._may_lack_dying
 
     @property
     def next_offset(self) -> int:

@@ -92,11 +92,13 @@ class KeyedFlow(Flow):
         return bool(picked)
 
     def pass_begun(self, fetch: Fetch) -> None:
-        while self.has_begun(at := self.cursor) and at < min(self.retrying.top, fetch.end):
-            if fetch.looks_left <= 0:
-                break
-            columns = fetch.columns(at)
-            self._pass(fetch, columns, min(self.window.next_open(at + 1), columns.end))
+        end = min(self.retrying.top, fetch.end)
+        while self.has_begun(at := self.cursor) and at < end and fetch.looks_left > 0:
+            columns, stop = fetch.columns(at), at + 1
+            while (stop := self.window.next_open(stop)) < min(columns.end, end) and self.has_begun(stop):
+                stop += 1
+                fetch.count_looks(1)
+            self._pass(fetch, columns, min(stop, columns.end))
             fetch.count_looks(1)
 
     def _pass(self, fetch: Fetch, columns: Columns, stop: int) -> None:

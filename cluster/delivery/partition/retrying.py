@@ -8,15 +8,18 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Mapping
-from heapq import heapify, heappop, heappush
+from heapq import heappop, heappush
 
 import msgspec
 
 from holdfast.common.offset_runs import Range
-from holdfast.storage.retries import RetryRow, State
+from holdfast.storage.retries import RetryHead, State
+
+# A load compares each row's state with these two, and looking up a member of an enum is slow.
+_PARKED, _SUSPECT = State.PARKED, State.SUSPECT
 
 
-class Retry(msgspec.Struct):
+class Retry(msgspec.Struct, gc=False):
     """Describes one failed, unsettled record. Times are microseconds by the log's clock."""
 
     attempts: int  # Only attempts that the log has stored are counted.
@@ -69,7 +72,16 @@ class Retrying:
         max_attempts: the group's limit. A record that reaches it is not delivered again; see ``exhausted``.
     """
 
-    __slots__ = ("_armed", "_offsets", "_parks", "_rows", "_suspects", "max_attempts")
+    __slots__ = (
+        "_armed",
+        "_most_attempts",
+        "_offsets",
+        "_parks",
+        "_rows",
+        "_suspect_rows",
+        "_suspects",
+        "max_attempts",
+    )
 
     def __init__(self, max_attempts: int = 0) -> None:
         self.max_attempts = max_attempts
@@ -78,6 +90,9 @@ class Retrying:
         self._armed: list[tuple[int, int]] = []  # Each heap holds (due time, offset).
         self._suspects: dict[int, list[tuple[int, int]]] = {}  # Each width has a heap.
         self._parks: list[tuple[int, int]] = []
+        # These two spare a look at every row: no row has more attempts, and no other row is a suspect's.
+        self._most_attempts = 0
+        self._suspect_rows: dict[int, Retry] = {}
 
     def __len__(self) -> int:
         """Count the records that wait, are parked, or are being retried."""
@@ -89,6 +104,9 @@ class Retrying:
     def __iter__(self) -> Iterator[int]:
         """Iterate over the offsets of failed records, ascending."""
         return iter(self._offsets)
+
+    def __reversed__(self) -> Iterator[int]:
+        return reversed(self._offsets)
 
     def get(self, offset: int) -> Retry | None:
         return self._rows.get(offset)
@@ -105,16 +123,13 @@ class Retrying:
 
     # -- rows ---------------------------------------------------------------
 
-    def load(self, rows: Iterable[tuple[int, RetryRow]]) -> None:
-        """Replace all rows with the stored ones."""
-        self._rows = {
-            offset: Retry(row.attempts, row.state, row.due_us, row.queue_id, width=row.width)
-            for offset, row in sorted(rows)
-        }
-        self._offsets = list(self._rows)
-        self._armed, self._suspects = [], {}
-        self._parks = [(row.due_us, at) for at, row in self._rows.items() if row.state == State.PARKED]
-        heapify(self._parks)
+    def extend(self, rows: Iterable[tuple[int, RetryHead]]) -> None:
+        """Add stored rows, whose offsets ascend from ``top`` on."""
+        for offset, head in rows:
+            row = Retry(head.attempts, head.state, head.due_us, head.queue_id, width=head.width)
+            self._rows[offset] = row
+            self._offsets.append(offset)
+            self._index(offset, row)
 
     def charge(self, offset: int, queue_id: int) -> None:
         """Mark a record as waiting for a charge to be stored, adding a row if it has none."""
@@ -131,21 +146,29 @@ class Retrying:
         """Set a record's row to the stored values, and disarm it; ``queue_id`` 0 keeps the known id."""
         row = self._rows.get(offset)
         if row is None:
-            self._rows[offset] = Retry(attempts, state, due_us, queue_id, width=width)
+            row = self._rows[offset] = Retry(attempts, state, due_us, queue_id, width=width)
             insort(self._offsets, offset)
         else:
             row.attempts, row.state, row.due_us, row.width = attempts, state, due_us, width
             row.queue_id = queue_id or row.queue_id
             row.stored = True
             row.charged = row.armed = row.was_given_back = False
-        if state == State.PARKED:
-            self._push(self._parks, due_us, offset)
+            self._suspect_rows.pop(offset, None)
+        self._index(offset, row)
+
+    def _index(self, offset: int, row: Retry) -> None:
+        self._most_attempts = max(self._most_attempts, row.attempts)
+        if row.state == _PARKED:
+            self._push(self._parks, row.due_us, offset)
+        elif row.state == _SUSPECT:
+            self._suspect_rows[offset] = row
 
     def drop(self, offset: int) -> Retry | None:
         """Remove and return a record's row; None if it has none."""
         row = self._rows.pop(offset, None)
         if row is not None:
             del self._offsets[bisect_left(self._offsets, offset)]
+            self._suspect_rows.pop(offset, None)
         return row
 
     def below(self, floor: int) -> list[int]:
@@ -177,6 +200,21 @@ class Retrying:
         return (
             row is not None and not row.charged and not row.parked and 0 < self.max_attempts <= row.attempts
         )
+
+    @property
+    def may_have_exhausted(self) -> bool:
+        """Tell whether any record may be ``exhausted``, without a look at the rows."""
+        return 0 < self.max_attempts <= self._most_attempts
+
+    def all_exhausted(self) -> list[int]:
+        """Return the offsets of all records that are ``exhausted``, ascending."""
+        most = self.max_attempts
+        return sorted(at for at, row in self._rows.items() if row.attempts >= most and self.exhausted(at))
+
+    @property
+    def suspect_rows(self) -> Iterable[Retry]:
+        """Return the rows of all suspects, whether they are armed or not."""
+        return self._suspect_rows.values()
 
     # -- turns --------------------------------------------------------------
 
@@ -216,10 +254,10 @@ class Retrying:
         offsets = [self._first_due(heap, stamp_us) for heap in self._suspects.values()]
         return [(offset, self._rows[offset]) for offset in offsets if offset is not None]
 
-    def over_parks(self, stamp_us: int) -> list[int]:
-        """Return the records whose parking time is over: each once, until ``put`` parks it again."""
+    def over_parks(self, stamp_us: int, most: int) -> list[int]:
+        """Return up to ``most`` records whose parking time is over: each once, until it is parked again."""
         found: dict[int, None] = {}
-        while self._parks and self._parks[0][0] <= stamp_us:
+        while self._parks and self._parks[0][0] <= stamp_us and len(found) < most:
             due_us, offset = heappop(self._parks)
             row = self._rows.get(offset)
             if row is not None and self._holds_park(row, due_us):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from holdfast.common.offset_runs import Range, ranges_of
+from holdfast.storage import bits as bitmaps
 from holdfast.storage.bits import CHUNK_BITS, CHUNK_BYTES, FULL, span, trailing_ones, trailing_zeros, unpack
 
 
@@ -26,12 +27,19 @@ class Settled:
         self._chunks = {chunk: value for chunk, value in chunks if (chunk + 1) * CHUNK_BITS > floor and value}
         self.advance()
 
-    def merge(self, floor: int, chunks: Iterable[tuple[int, int]]) -> None:
-        """Add a stored floor and chunks; offsets that are settled here stay settled."""
+    def merge(self, floor: int, chunks: Iterable[tuple[int, int]]) -> Iterator[Range]:
+        """Add a stored floor and chunks; offsets that are settled here stay settled.
+
+        Returns:
+            The ranges that the chunks have added.
+        """
+        added: dict[int, int] = {}
         for chunk, value in chunks:
-            self._chunks[chunk] = self._chunks.get(chunk, 0) | value
+            had = self._chunks.get(chunk, 0)
+            added[chunk], self._chunks[chunk] = value & ~had, had | value
         self._move(max(floor, self.floor))
         self.advance()
+        return (each for chunk, value in added.items() for each in bitmaps.ranges_of(chunk, value))
 
     def add(self, base: int, runs: Sequence[int]) -> int:
         """Settle ``OffsetRuns``, and return how many offsets were new; call ``advance`` afterwards.

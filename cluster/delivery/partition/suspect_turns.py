@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from holdfast.cluster.delivery.partition.retrying import Retry
-from holdfast.storage.retries import State
 
 #: After a slow suspect, other records go first for a time between these bounds, in seconds. Quicker suspects
 #: follow each other at once.
@@ -28,16 +27,16 @@ class SuspectTurns:
     _spent: float = 0.0
     _until: float = 0.0
 
-    def rest_after_crashes(self, rows: Iterable[Retry | None], stamp_us: int, now: float) -> float:
-        """Rest for the downtime if one of these records keeps killing members; return the seconds, or 0.
+    def rest_after_crashes(self, suspects: Iterable[Retry], stamp_us: int, now: float) -> float:
+        """Rest for the downtime if one of these suspects keeps killing members; return the seconds, or 0.
 
         Members that live shorter than a rest would never get that record. So its last crash counts only
         for a while, which each attempt makes four times as long.
         """
         downtimes = [
             seconds
-            for row in rows
-            if row is not None and row.state == State.SUSPECT and not row.width and row.attempts >= _KILLS
+            for row in suspects
+            if not row.width and row.attempts >= _KILLS
             if (seconds := (stamp_us - row.due_us) / 1_000_000) < _MIN_REST * 4 ** min(row.attempts - 1, 8)
         ]
         if not downtimes:

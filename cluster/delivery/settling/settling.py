@@ -243,6 +243,10 @@ class Settling:
             found.setdefault(charge.key, set()).add(charge.offset)
         return found
 
+    def count_queued(self, cause: log_pb2.RetryCause) -> int:
+        """Count the charges of one cause that no operation has taken yet."""
+        return sum(charge.cause == cause for charge in self._charges)
+
     def concerns(self, key: PartitionKey) -> bool:
         """Tell whether the operation in flight changes a partition, whose fence must then stay as it is."""
         return self.in_flight is not None and self.in_flight.concerns(key)

@@ -44,10 +44,10 @@ def _holds(state: GroupState, topic_ids: Collection[int]) -> bool:
 
 
 def _unloaded_readers(reader: Reader, topic_ids: Collection[int], live: LiveGroups) -> set[str]:
-    """Return the topics' groups that are not in memory, but have silent members or an earlier leader's."""
+    """Return the topics' groups that are not loaded, but have silent members or an earlier leader's."""
     names = {name for name, _, _ in group_members.scan_all(reader)} | live.silences.groups
     return {
         name
-        for name in names - live.groups.keys()
+        for name in names - {name for name, group in live.groups.items() if group.state.defined}
         if any(it.topic_id in topic_ids for it in groups.offsets(reader, name))
     }

@@ -1541,8 +1541,8 @@ def test_many_parks_that_end_together_take_few_comparisons() -> None:
             comparisons += 1
             return int(self) == int(other)
 
-    retrying.load((Offset(n), RetryRow(1, 0, State.PARKED, T0, T0)) for n in range(most))
-    assert retrying.over_parks(T0) == list(range(most))
+    retrying.extend((Offset(n), RetryRow(1, 0, State.PARKED, T0, T0)) for n in range(most))
+    assert retrying.over_parks(T0, most) == list(range(most))
     assert most <= comparisons < 30 * most, "a heap needs about log2(most) comparisons for each record"
 
 
@@ -1567,7 +1567,7 @@ def test_repeated_reloads_do_not_grow_the_due_times() -> None:
     for _ in range(100):
         world.leader.changed(["g"], world.index)
         world.run()
-    assert len(world.group.progress._dues) <= 3
+    assert len(world.group.progress.dues) <= 3
 
 
 def ack_without_waiting(member: Client, place: Place) -> None:

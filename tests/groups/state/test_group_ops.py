@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from holdfast.cluster.results import SameRetries
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
 from holdfast.cluster.state.group_view import group_message
 from holdfast.cluster.state.limits import StateLimits
@@ -536,11 +537,11 @@ def test_a_group_with_members_cannot_be_deleted(replica: Replica) -> None:
 
 
 def test_only_changes_from_outside_the_coordinator_mark_a_group_as_changed(replica: Replica) -> None:
-    assert replica.run(put("g")).groups_changed == {"g"}
+    assert replica.run(put("g")).groups_changed == {SameRetries("g")}
     assert not replica.run(put("g")).groups_changed
     generation = shown(replica).generation
     assert not replica.run(reshape("g", generation, start=[(1, 0, 0)])).groups_changed
-    assert replica.run(seek("g", (1, 0, 2))).groups_changed == {"g"}
+    assert replica.run(seek("g", (1, 0, 2))).groups_changed == {SameRetries("g")}
     assert not replica.run(seek("g", (1, 0, 99))).groups_changed
     assert replica.run(drop("g")).groups_changed == {"g"}
     assert not replica.run(commit("g", (1, 0, 1))).groups_changed

@@ -35,10 +35,9 @@ _MAX_ROWS = 4_096
 class MemberAdmission:
     """Handles the joins, departures and lease timeouts of a group's members.
 
-    Args:
-        since: when this leader began.
-
     Attributes:
+        since: the members of an earlier leader are away since this time: when this leader began, or when it
+            had loaded a large group.
         queue: streams that are not members yet.
         timeouts: when streams have been silent for too long.
     """
@@ -57,7 +56,7 @@ class MemberAdmission:
         self._progress = progress
         self._notifications = notifications
         self._sending = sending
-        self._since = since
+        self.since = since
         self._patience = state.context.patience
         self._silences = state.context.silences
 
@@ -79,6 +78,7 @@ class MemberAdmission:
                     self._progress.pass_trimmed(reader, partition, now)
         if session.hello.welcomed and present.awaits(session.member):
             self._patience.note_return(present.seats[session.member], now)
+        session.renewed = now  # A stream sends no heartbeats while it waits for its admission.
         earlier, seated = present.arrive(session)
         if earlier is not None and earlier.stored is not None and session.hello.by_calls:
             # This leader has restored the stored lease of a `Receive` call. The new receiver takes it over.
@@ -157,7 +157,7 @@ class MemberAdmission:
                 self.lose(earlier, now)
             else:
                 self.take_back(earlier, now, Cause.RECONNECTION)
-        elif state.members.seats[session.member].away_since <= self._since:
+        elif state.members.seats[session.member].away_since <= self.since:
             claimed = sum(count(held.ranges) for held in session.hello.holding)
             again = max(session.hello.unsettled, claimed) - session.holder.in_flight
             if is_waited_for:  # The member has settled these claims itself, and lacked only the confirmation.
@@ -193,7 +193,7 @@ class MemberAdmission:
     def _end_gathering(self, now: float) -> None:
         """Start delivery once no member is missing that may hold records from an earlier leader."""
         state = self.state
-        if state.gathering and state.members.all_back(self._since):
+        if state.gathering and state.members.all_back(self.since):
             state.gathering = False
             self._welcome_seated(now, opened=False)
             self._notifications.wake()
@@ -327,7 +327,7 @@ class MemberAdmission:
             state.context.report(MembersExpelled(state.name, expelled))
         if state.definition.semantics != Semantics.AT_MOST_ONCE:
             # Only the earlier leader knew whether these members held records, or had fallen silent with some.
-            for seat in state.members.never_returned(self._since, admitted_until):
+            for seat in state.members.never_returned(self.since, admitted_until):
                 self._silences.note_stream(state.name, seat.member, seat.name, now)
         lost, some = state.members.tick(admitted_until)
         for session in lost:

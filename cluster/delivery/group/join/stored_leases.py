@@ -46,11 +46,12 @@ def to_store(state: GroupState, session: Session, lease: log_pb2.StoredLease, no
     return op
 
 
-def restore(state: GroupState, stored: dict[str, bytes], since: float, now: float) -> None:
+def restore(state: GroupState, stored: dict[str, bytes], since: float, now: float, waited: float) -> None:
     """Restore the stored leases of these members, before the group delivers anything.
 
     Args:
-        since: when this leader began.
+        since: see ``MemberAdmission``.
+        waited: the seconds that the group's load has taken, during which no caller could settle a record.
 
     Raises:
         DamagedRowError: a batch is damaged on this node.
@@ -65,10 +66,12 @@ def restore(state: GroupState, stored: dict[str, bytes], since: float, now: floa
         # Skip the leases of another history, which no caller can settle after a restore, a recovery or a
         # promotion.
         if history.startswith(leases[member].history):
-            _restore(state, state.members.seats[member], leases[member], since, now)
+            _restore(state, state.members.seats[member], leases[member], since, now, waited)
 
 
-def _restore(state: GroupState, seat: Seat, lease: log_pb2.StoredLease, since: float, now: float) -> None:
+def _restore(
+    state: GroupState, seat: Seat, lease: log_pb2.StoredLease, since: float, now: float, waited: float
+) -> None:
     """Give a lease to an ended session in its member's seat, from which a receiver can take it over."""
     seat.last_lease = lease.session, lease.number
     # Never use a time before the lease began, or a log clock that was set back would prolong the lease.
@@ -100,5 +103,6 @@ def _restore(state: GroupState, seat: Seat, lease: log_pb2.StoredLease, since: f
         session.stored, session.renewed = lease, min(kept) - timeout
         holder.gone, holder.lease = True, lease.number
         if longest := state.definition.max_lease_ms:
-            holder.ages.note(lease.number, now - (stamp_us - lease.began_us) / _US, longest / 1_000)
+            age = max((stamp_us - lease.began_us) / _US - waited, 0.0)
+            holder.ages.note(lease.number, now - age, longest / 1_000)
         seat.ghost, seat.leased_until = session, max(kept)

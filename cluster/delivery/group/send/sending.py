@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from holdfast.cluster.delivery.events import OutcomesReceived
+from holdfast.cluster.delivery.fetching.catch_up import CatchUp
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.handout import Handout
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
@@ -40,6 +41,7 @@ class Sending:
 
     Attributes:
         search: tracks the suspects; the scheduler updates it.
+        catch_up: paces the cursors after a load; the scheduler updates it.
         limits: holds the deliveries to the limits of the group and of its replay.
         skipping: settles the records that are not to be sent.
         spreading: limits a handler's prefetch while another handler has a free place.
@@ -51,6 +53,7 @@ class Sending:
         self, state: GroupState, settling: Settling, progress: FlowProgress, notifications: Notifications
     ) -> None:
         self.search = SuspectSearch()
+        self.catch_up = CatchUp(state.context.settings.retries_per_step)
         self._state = state
         self._settling = settling
         self._progress = progress

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Protocol
 
+from holdfast.cluster.delivery.group.shared.leftovers import Leftovers
 from holdfast.cluster.delivery.group.shared.shared_limits import SharedLimits
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.log.keys import PartitionKey
@@ -112,6 +113,7 @@ class GroupContext:
             each time, for callers that have no event loop to share.
         patience: postpones the deadlines of members while the leader is behind.
         silences: the members that have lost their leases by silence, and have not answered since.
+        leftovers: the dropped flows whose memory has yet to be freed.
         spacing: lets the acks of many groups share a log entry.
     """
 
@@ -132,6 +134,7 @@ class GroupContext:
     budget: Callable[[], Budget] = Budget
     request_load: RequestLoad = lambda _chunk, _wake: None
     silences: Silences = field(default_factory=Silences)
+    leftovers: Leftovers = field(default_factory=Leftovers)
     patience: Patience = field(init=False)
     spacing: Spacing = field(init=False)
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from heapq import heappop, heappush
-
 from holdfast.cluster.delivery.events import OffsetsTrimmed, RecordsReturned
+from holdfast.cluster.delivery.group.shared.due_times import DueTimes
 from holdfast.cluster.delivery.group.shared.notifications import Notifications
 from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
 from holdfast.cluster.delivery.group.shared.state import GroupState
@@ -18,7 +16,7 @@ from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import backoff_ms
 from holdfast.cluster.state.group_view import stored
 from holdfast.cluster.state.redeliveries import Cause
-from holdfast.cluster.state.retry_rules import EXPIRED, LOST, NACK, SUSPECTED
+from holdfast.cluster.state.retry_rules import EXPIRED, LET_GO, LOST, NACK, SUSPECTED
 from holdfast.common.feature_levels import REDELIVERIES
 from holdfast.common.missed import recent_loss_in_words
 from holdfast.common.offset_runs import ranges_from
@@ -44,8 +42,9 @@ class FlowProgress:
         self._state = state
         self._settling = settling
         self._notifications = notifications
-        #: A heap of the times at which waiting records are due.
-        self._dues: list[tuple[int, PartitionKey]] = []
+        self.dues = DueTimes()
+        #: These partitions may have exhausted records or ended parks that are not queued for the log yet.
+        self._to_let_go: dict[PartitionKey, None] = {}
         self._due_at: tuple[int, float] | None = None
         self._warns_of_room_at = 0.0
 
@@ -101,8 +100,31 @@ class FlowProgress:
 
     def end_exhausted(self, partition: GroupPartition, now: float) -> None:
         """Queue for dead-lettering the records that have no attempt left under the current definition."""
-        for charged in partition.flow.take_dying():
-            self.charge(partition, charged, log_pb2.RETRY_CAUSE_LET_GO, now)
+        if partition.flow.dying:
+            self._let_go([partition.key], now)
+
+    @property
+    def _room_to_let_go(self) -> int:
+        """Return how many more charges ``_let_go`` may queue: enough to keep the log busy."""
+        return self._state.context.limits.max_settle_retries - self._settling.count_queued(LET_GO)
+
+    def _let_go(self, keys: list[PartitionKey], now: float) -> None:
+        """Queue the exhausted records and the ended parks of these and earlier partitions, as room allows.
+
+        A lower limit of attempts, or the end of a night's parking time, can concern all retries at once.
+        """
+        self._to_let_go |= dict.fromkeys(keys)
+        stamp_us, room = self._state.context.stamp_us(), self._room_to_let_go
+        while self._to_let_go and room > 0:
+            key = next(iter(self._to_let_go))
+            if (partition := self._state.partitions.get(key)) is not None:
+                charges = partition.flow.let_go(stamp_us, room)
+                charges += partition.flow.take_dying(room - len(charges))
+                for charged in charges:
+                    self.charge(partition, charged, LET_GO, now)
+                room -= len(charges)
+            if room:
+                del self._to_let_go[key]
 
     def counted(
         self, partition: GroupPartition, charge: Charge, retry: log_pb2.RetryState, now: float
@@ -113,7 +135,7 @@ class FlowProgress:
             flow.result(
                 offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id, retry.width
             )
-            self.note_due(retry.due_us, partition.key)
+            self.dues.add(retry.due_us, partition.key)
         # The record has become a dead letter, or was settled meanwhile.
         elif charge.dead or retry.settled or offset in flow.window:
             flow.settled_in_log([(offset, offset + 1)])
@@ -138,7 +160,7 @@ class FlowProgress:
             partition.flow.uncharge(charge.offset)
             row = partition.flow.retrying.get(charge.offset)
             if row is not None:
-                self.note_due(row.due_us, partition.key)
+                self.dues.add(row.due_us, partition.key)
         charge.lose(error)
         self._notifications.wake()
 
@@ -210,34 +232,25 @@ class FlowProgress:
 
     # -- due times ----------------------------------------------------------
 
-    def note_due(self, due_us: int, key: PartitionKey) -> None:
-        """Add the time at which a record of a partition is due."""
-        heappush(self._dues, (due_us, key))
-
-    def load_dues(self, dues: Iterable[tuple[int, PartitionKey]]) -> None:
-        """Add the due times of stored retries, without duplicates: each reload brings them again."""
-        self._dues = sorted({*dues, *self._dues})
-
     def take_due(self, now: float) -> None:
         """Wake members for the retries that are due, and unpark the records whose time is over."""
-        if not self._dues:
+        if self.dues.first is None and not self._to_let_go:
             return
-        stamp_us = self._state.context.stamp_us()
-        due: dict[PartitionKey, None] = {}
-        while self._dues and self._dues[0][0] <= stamp_us:
-            due[heappop(self._dues)[1]] = None
-        for key in due:
-            partition = self._state.partitions.get(key)
-            if partition is not None:
-                for charged in partition.flow.let_go(stamp_us):
-                    self.charge(partition, charged, log_pb2.RETRY_CAUSE_LET_GO, now)
-                self._notifications.wake(partition)
+        due = self.dues.take(self._state.context.stamp_us())
+        if self._to_let_go and self._room_to_let_go > 0:
+            due += self._to_let_go  # Their retries may have waited for ``take_dying``.
+        if due:
+            self._let_go(due, now)
+        for partition in filter(None, map(self._state.partitions.get, due)):
+            self._notifications.wake(partition)
 
     def next_due(self, now: float) -> float | None:
-        """Return when the first retry is due by this node's clock; caching keeps the timer stable."""
-        if not self._dues:
+        """Return when ``take_due`` next has work by this node's clock; caching keeps the timer stable."""
+        if self._to_let_go and self._room_to_let_go > 0:
+            return now
+        if (due_us := self.dues.first) is None:
             return None
-        due_us, at = self._dues[0][0], self._due_at
+        at = self._due_at
         if at is None or at[0] != due_us or at[1] <= now:
             waits = max(due_us - self._state.context.stamp_us(), 0) / 1_000_000
             self._due_at = at = (due_us, now + waits)

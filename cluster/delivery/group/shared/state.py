@@ -171,7 +171,8 @@ class GroupState:
 
     def remove(self, key: PartitionKey) -> None:
         """Stop reading a partition."""
-        self.partitions.remove(key)
+        flow = self.partitions.remove(key).flow
+        self.context.leftovers.add(flow, len(flow.retrying))
         readers = self.context.readers
         names = readers.get(key, {})
         names.pop(self.name, None)

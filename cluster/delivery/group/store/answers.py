@@ -16,6 +16,8 @@ from holdfast.cluster.delivery.group.shared.unknown_outcomes import UnknownOutco
 from holdfast.cluster.delivery.group.store.loading import Loading
 from holdfast.cluster.delivery.group.store.proposing import Proposing
 from holdfast.cluster.delivery.log.group_rows import Restart
+from holdfast.cluster.delivery.partition.retrying import Retrying
+from holdfast.cluster.delivery.partition.settled import Settled
 from holdfast.cluster.delivery.settling.backoff import Backoff
 from holdfast.cluster.delivery.settling.pending import Charge
 from holdfast.cluster.delivery.settling.settling import Settling
@@ -242,7 +244,7 @@ class ProposalOutcomes:
             key = (start.topic_id, start.partition)
             partition = None if key in state.partitions.by_key else state.add(key)
             if partition is not None:
-                partition.flow.load(start.offset, (), ())
+                partition.flow.load(Settled(start.offset), Retrying())
                 if notes_first_position(state.context.level(), state.definition.dead_letter_topic):
                     # Set this now instead of reading it from the stored row, because delivery may begin
                     # before that row is visible.

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import logging
+from collections.abc import Iterable, Mapping
+
 from holdfast.cluster.delivery.group.join import stored_leases
 from holdfast.cluster.delivery.group.join.admission import MemberAdmission
 from holdfast.cluster.delivery.group.outcomes.dead_lettering import DeadLettering
@@ -9,50 +12,48 @@ from holdfast.cluster.delivery.group.outcomes.transactions import Transactions
 from holdfast.cluster.delivery.group.shared import recalls
 from holdfast.cluster.delivery.group.shared.context import Kind
 from holdfast.cluster.delivery.group.shared.notifications import Notifications
-from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
 from holdfast.cluster.delivery.group.shared.progress import FlowProgress
 from holdfast.cluster.delivery.group.shared.replaying import Replaying, offer_of
 from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.delivery.group.shared.unknown_outcomes import UnknownOutcomes
-from holdfast.cluster.delivery.group.store.named_records import read_records
+from holdfast.cluster.delivery.group.store.flow_updates import FlowUpdates
+from holdfast.cluster.delivery.group.store.named_records import StoredRecords, read_records
+from holdfast.cluster.delivery.group.store.retry_loader import LoadedFlow, RetryLoader
 from holdfast.cluster.delivery.log.group_rows import (
     GroupRows,
-    StoredFlow,
     missing_topics,
     read_group,
     read_topics,
 )
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.partition.limiter import Limiter
+from holdfast.cluster.delivery.partition.limiter import UNLIMITED, Limiter
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.names import replay_of
-from holdfast.cluster.results import NamedRecords
+from holdfast.cluster.results import GroupChange, NamedRecords
 from holdfast.cluster.state import group_view
-from holdfast.cluster.state.redeliveries import Cause
 from holdfast.cluster.state.replay_view import find_replay
 from holdfast.errors import (
-    FencedError,
     HoldfastError,
     LimitExceededError,
     UnavailableError,
     UnknownTopicError,
 )
-from holdfast.storage import groups
+from holdfast.storage import flow_keys, groups, retries
 from holdfast.storage.bits import CHUNK_BITS
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2
 
-#: If more actions of operators than this wait for a reload, the whole group is reloaded instead.
-_MOST_NAMED = 1_000
+logger = logging.getLogger(__name__)
 
 
 class Loading:
     """Brings the leader's copy of a group in line with its rows.
 
-    Args:
-        since: when this leader began: members that it finds in the rows are away since then.
+    The leader reads a partition's retries when it opens the partition, and after that only the records that a
+    change names. If they take several steps, the group stays undefined until all have been read. So its
+    streams wait for their admission, and nothing is delivered, claimed or proposed.
 
     Attributes:
         wanted_at: the log index that a pending reload waits for, or None if no reload is pending.
@@ -68,28 +69,46 @@ class Loading:
         admission: MemberAdmission,
         transactions: Transactions,
         outcomes: UnknownOutcomes,
-        since: float,
     ) -> None:
         self.wanted_at: int | None = None
-        #: The pending reload needs only these records. If there are none, it needs all rows.
-        self._named: list[NamedRecords] = []
         self.state = state
+        # The pending reload needs these records, the rows other than retries, or even all retries.
+        self._named: dict[PartitionKey, set[int]] = {}
+        self._wants_group = self._wants_retries = False
+        self._loader = RetryLoader(state.name, state.context.leftovers)
+        #: A load in several steps has been under way since this time.
+        self._began: float | None = None
         self._settling = settling
         self._notifications = notifications
         self._progress = progress
-        self._dead_lettering = dead_lettering
+        self._flows = FlowUpdates(state, settling, notifications, progress, dead_lettering)
         self._admission = admission
         self._transactions = transactions
         self._outcomes = outcomes
-        self._since = since
 
-    def want(self, index: int, records: NamedRecords | None = None) -> None:
-        """Schedule a reload of some records, or of all rows, for when the entry at this index is visible."""
-        if records is not None and (self.wanted_at is None or 0 < len(self._named) < _MOST_NAMED):
-            self._named.append(records)
+    def want(self, index: int, change: GroupChange | None = None) -> None:
+        """Schedule a reload for when the entry at this index is visible. By default, it reads no retry."""
+        if isinstance(change, NamedRecords):
+            self._name((change.topic_id, change.partition), change.offsets)
         else:
-            self._named.clear()
+            self._wants_group = True
+        if isinstance(change, str):
+            self._wants_retries = True
+            self._loader.plan({})
         self.wanted_at = max(index, self.wanted_at or 0)
+
+    def _name(self, key: PartitionKey, offsets: Iterable[int]) -> None:
+        self._named.setdefault(key, set()).update(offsets)
+
+    @property
+    def is_under_way(self) -> bool:
+        """Tell whether the group is being loaded in steps."""
+        return self._began is not None
+
+    @property
+    def has_step(self) -> bool:
+        """Tell whether ``step`` can go on now."""
+        return self._loader.has_steps and self.possible
 
     @property
     def possible(self) -> bool:
@@ -111,39 +130,48 @@ class Loading:
                 return True
 
     def load_wanted(self, now: float) -> None:
-        """Run the pending reload, and read only the named records if that is enough."""
-        named, self._named = self._named, []
-        is_enough = bool(named) and not self._outcomes and self.state.unstored is None
-        if is_enough and all(self._load_records(each, now) for each in named):
-            self.wanted_at = None
-        else:
-            self.load(now)
+        """Run the pending reload unless it waits for steps. Read only the named records if that is enough."""
+        state = self.state
+        if self._loader.has_steps:
+            return
+        if not (self._wants_group or self._outcomes or state.unstored is not None):
+            with state.context.read() as reader:
+                records = self._read_named(reader)
+            fences = {
+                key: partition.flow.fence for key in records if (partition := state.partitions.get(key))
+            }
+            if all(stored is not None and stored.fence == fences.get(key) for key, stored in records.items()):
+                self.wanted_at, self._named = None, {}
+                self._flows.take_records(records, now)
+                return
+        self.load(now)
 
-    def _load_records(self, named: NamedRecords, now: float) -> bool:
-        """Reload some records. Return False if the group has not loaded their partition's present fence."""
-        state, key = self.state, (named.topic_id, named.partition)
-        with state.context.read() as reader:
-            stored = read_records(reader, named)
-        partition = state.partitions.get(key)
-        if stored is None or partition is None or partition.flow.fence != stored.fence:
-            return False
-        charged = self._settling.charged().get(key, ())
-        with recalls.around_reload(state, partition):
-            partition.flow.reload_records(stored.floor, stored.settled, stored.retries, charged)
-        if stored.floor > partition.flow.durable:
-            partition.flow.durable = stored.floor
-            self._notifications.notify_committed(partition)
-        for _, row in stored.retries:
-            self._progress.note_due(row.due_us, key)
-        self._progress.end_exhausted(partition, now)
-        self._progress.lease_ended(partition)
-        self._dead_lettering.look_for_room()
-        self._notifications.wake(partition)
-        return True
+    def step(self) -> None:
+        """Read the next retries of a large group. After the last step, ``load_wanted`` opens the group.
+
+        Raises:
+            DamagedRowError: a row is damaged on this node.
+        """
+        with self.state.context.read() as reader:
+            self._step(reader)
+
+    def _step(self, reader: Reader) -> None:
+        self._loader.step(reader, self.state.context.settings.retries_per_step)
+        for key, stored in self._read_named(reader).items():
+            if stored is not None:
+                self._loader.correct(key, stored)
+        self._named = {}
+
+    def _read_named(self, reader: Reader) -> dict[PartitionKey, StoredRecords | None]:
+        return {key: read_records(reader, self.state.name, key, at) for key, at in self._named.items()}
 
     def load(self, now: float) -> None:
-        """Reload the group from its rows, and resolve the operations of unknown outcome."""
+        """Reload the group from its rows, and resolve the operations of unknown outcome.
+
+        If a group that is not open yet has many retries, this only begins to read them.
+        """
         state, limits = self.state, self.state.limits
+        self.want(0)
         with state.context.read() as reader:
             rows = self._read_group(reader)
             found: dict[int, TopicRow] | HoldfastError = {}
@@ -155,11 +183,16 @@ class Loading:
                 except (UnknownTopicError, LimitExceededError) as error:
                     found = error
                 found = self._take_replay(reader, rows, found, now)
-        self.wanted_at = None
-        topics = {} if isinstance(found, HoldfastError) else found
-        state.outdated = self._rebuild_reason(rows)
-        if state.outdated:
-            return
+            topics = {} if isinstance(found, HoldfastError) else found
+            state.outdated = self._rebuild_reason(rows) or self._read_retries(reader, rows, topics)
+            if self._loader.has_steps and self._began is None:
+                self._began = now
+            if state.outdated or self._loader.has_steps:
+                return
+            records = self._read_named(reader)
+        self.wanted_at, self._named, self._wants_group, self._wants_retries = None, {}, False, False
+        loaded = self._loader.take()
+        waited = self._end_steps(loaded.values(), now)
         state.defined = rows is not None and rows.definition is not None
         if rows is None or rows.definition is None:
             rows = GroupRows(0, None, False, frozenset(), [], {})
@@ -168,25 +201,65 @@ class Loading:
                 session.end(UnavailableError(f"group {state.name!r} was deleted meanwhile; join it again"))
         is_first = state.members.empty
         self.take_group(rows, now)
-        self._decide(rows, now)
+        self._decide(rows, records, now)
         state.broken = found if isinstance(found, HoldfastError) else None
         if missing != state.missing:
             state.missing = missing
             state.reassign()
-        self._take_flows(topics, rows, now)
+        self._flows.take_flows(topics, rows, loaded, records, now)
         recalls.after_new_limits(state, limits)
         if is_first:
             leases = {member: row.lease for member, row in rows.members if row.lease}
-            stored_leases.restore(state, leases, self._since, now)
+            stored_leases.restore(state, leases, self._admission.since, now, waited)
         with state.context.read() as reader:
             self._progress.warn_of_missed(reader)
-        self._dead_lettering.look_for_room()
         state.partitions.mark_busy()
         state.partitions.rest()
         self._admission.seat(opened=True, now=now)
         if state.broken is not None:
             self._admission.close(state.broken)
         state.rebalance_due = True
+
+    def _read_retries(self, reader: Reader, rows: GroupRows | None, topics: dict[int, TopicRow]) -> str:
+        """Begin to read the retries that the leader lacks, and name those that may have changed.
+
+        Returns:
+            The reason for a rebuild, if a group that may have members would need several steps.
+        """
+        state, most = self.state, self.state.context.settings.retries_per_step
+        flows = {} if rows is None else {key: row for key, row in rows.flows.items() if key[0] in topics}
+        if not state.defined:
+            self._loader.plan(flows)
+            self._step(reader)
+            return ""
+        definition = (rows and rows.definition) or state.definition
+        # A flow cannot change its ordering, so with another one all partitions are opened anew.
+        kept = state.partitions if definition.ordering == state.definition.ordering else ()
+        fences = {each.key: each.flow.fence for each in kept}
+        # Partitions with a new fence do not count, because a seek leaves retries in at most one of them.
+        if sum(row.retrying for key, row in flows.items() if self._wants_retries or key not in fences) > most:
+            return "has many retries to load"
+        self._loader.plan({key: row for key, row in flows.items() if fences.get(key) != row.fence})
+        self._loader.step(reader, UNLIMITED)
+        for key in flows.keys() & fences.keys() if self._wants_retries else ():
+            stored = retries.offsets(
+                reader, flow_keys.flow_key(state.name, *key), flows[key].floor, UNLIMITED
+            )
+            self._name(key, (*stored, *state.partitions.by_key[key].flow.retrying))
+        if Kind.SETTLE in self._outcomes and self._settling.in_flight is not None:
+            for charge in self._settling.in_flight.charges:
+                self._name(charge.key, (charge.offset,))
+        return ""
+
+    def _end_steps(self, loaded: Iterable[LoadedFlow], now: float) -> float:
+        """Begin the members' time to return after a load in steps, and return the seconds that it took."""
+        if self._began is None:
+            return 0.0
+        waited, self._began, self._admission.since = now - self._began, None, now
+        count = sum(len(each.retrying) for each in loaded)
+        text = "group %r has waited %.1f s while this leader loaded its %d retries and parked records"
+        logger.info(text, self.state.name, waited, count, extra={"group": self.state.name})
+        return waited
 
     def _take_replay(
         self, reader: Reader, rows: GroupRows, topics: dict[int, TopicRow] | HoldfastError, now: float
@@ -273,12 +346,16 @@ class Loading:
             self._admission.timeouts.redefined(now, rows.definition)
             state.reassign()
         first = state.members.empty
-        for lost in state.members.load(rows.members, self._since if first else now, inherited=first):
+        for lost in state.members.load(
+            rows.members, self._admission.since if first else now, inherited=first
+        ):
             self._admission.lose(lost, now)
         if first and rows.members and not state.owned:
             state.gathering = True
 
-    def _decide(self, rows: GroupRows, now: float) -> None:
+    def _decide(
+        self, rows: GroupRows, records: Mapping[PartitionKey, StoredRecords | None], now: float
+    ) -> None:
         """Resolve the operations of unknown outcome from the rows."""
         state = self.state
 
@@ -292,7 +369,7 @@ class Loading:
         def stored(key: PartitionKey, offset: int) -> object:
             if settled(key, offset):
                 return "settled"
-            row = next((row for at, row in rows.flows[key].retries if at == offset), None)
+            row = None if (named := records.get(key)) is None else named.retries.get(offset)
             return None if row is None else (row.attempts, row.state, row.due_us)
 
         def over(key: PartitionKey, offset: int) -> bool:
@@ -310,80 +387,3 @@ class Loading:
         self._transactions.decide(over, now)
         self._outcomes.clear()
         state.rebalance.reset()
-
-    def _take_flows(self, topics: dict[int, TopicRow], rows: GroupRows, now: float) -> None:
-        """Load the position, retries and owner of each partition from the rows."""
-        state = self.state
-        compacted = state.compacted_topics
-        state.topics = topics
-        if state.compacted_topics != compacted:
-            state.reassign()
-        state.holds_up_producers = any(topic.backlog for topic in topics.values())
-        wanted = {(row.id, n) for row in topics.values() for n in range(row.partitions)}
-        fenced: set[PartitionKey] = set()
-        for key in [key for key in state.partitions.by_key if key not in wanted]:
-            state.remove(key)
-            state.reassign()
-        charged = self._settling.charged()
-        opened: list[GroupPartition] = []
-        self._progress.load_dues(
-            (retry.due_us, key) for key in wanted & rows.flows.keys() for _, retry in rows.flows[key].retries
-        )
-        for key in sorted(wanted & rows.flows.keys()):
-            row, partition = rows.flows[key], state.partitions.get(key)
-            if partition is None:
-                partition = state.add(key)
-                assert partition is not None
-                partition.flow.fence = row.fence
-                partition.flow.load(row.floor, row.chunks, row.retries)
-                state.give(partition, row.owner)
-                opened.append(partition)
-            elif partition.flow.fence != row.fence:
-                fenced.add(key)
-                cause = Cause.HANDOVER if row.restart == partition.flow.restart else Cause.SEEK
-                self._progress.count_returned(cause, partition.leased_records, now)
-                self._take_fenced(partition, row)
-            else:
-                moved = row.floor > partition.flow.durable
-                with recalls.around_reload(state, partition):
-                    partition.flow.reload(row.floor, row.chunks, row.retries, charged.get(key, ()))
-                partition.flow.durable = row.floor
-                if partition.owner != row.owner:  # The row's owner has left the group, or has returned to it.
-                    state.give(partition, row.owner)
-                if moved:
-                    # Notify the members now, because the answer that reports this floor is lost or late.
-                    self._notifications.notify_committed(partition)
-            partition.flow.restart = row.restart
-            partition.flow.lost = partition.flow.lost or row.lost
-            self._progress.end_exhausted(partition, now)
-        if opened:
-            with state.context.read() as reader:
-                for partition in opened:
-                    self._progress.pass_trimmed(reader, partition, now)
-                    self._progress.note_end(reader, partition)
-        gone = UnknownTopicError(
-            "the topic has been deleted, or the group no longer reads it: acks and nacks of its records are "
-            "ignored"
-        )
-        self._settling.forget(lambda key: key in state.partitions.by_key, gone)
-        error = FencedError(
-            "the partition has another owner or position now; what was not settled is delivered again",
-            metadata={"generation": str(state.generation)},
-        )
-        self._settling.forget(lambda key: key not in fenced, error)
-
-    def _take_fenced(self, partition: GroupPartition, row: StoredFlow) -> None:
-        """Reset a partition to its rows after a seek or a change of owner."""
-        recalls.before_seek(self.state, partition)
-        partition.flow.seek(row.floor)
-        partition.flow.fence = row.fence
-        partition.flow.reload(row.floor, row.chunks, row.retries, ())
-        self._notifications.fetch_error = None  # A seek may have passed the unreadable records.
-        self.state.shared_limits.note_seek()
-        if self.state.owned:
-            # Call `give` only if partitions have owners, because it assigns a new alias (the number by which
-            # members name the partition). In other groups, a busy key still awaits an ack with the old alias.
-            self.state.give(partition, row.owner)
-        else:
-            for session in self.state.sessions_of(partition):
-                session.assignment_due = True

@@ -1,0 +1,39 @@
+"""Paces the cursors of a group that has just been loaded.
+
+A cursor begins at the floor, and has to pass each failed record to queue it for its retry. That takes about
+as long as loading the record, so a group passes only some of them at a time, and then rests.
+"""
+
+from __future__ import annotations
+
+#: A step and its rest take this many seconds for each failed record, which is about twice the work.
+_SECONDS_PER_RECORD = 16e-6
+
+
+class CatchUp:
+    """Counts the failed records that a group's cursors pass.
+
+    Args:
+        per_step: the group rests after this many records. A flow that has begun may pass all of its own.
+
+    Attributes:
+        rests_until: when the cursors may go on, or None if they may now.
+    """
+
+    def __init__(self, per_step: int) -> None:
+        self.rests_until: float | None = None
+        self._per_step = per_step
+        self._passed = 0
+
+    def count(self, records: int, now: float) -> None:
+        """Count failed records that a cursor has passed, and begin a rest after enough of them."""
+        self._passed += records
+        if self._passed > self._per_step:
+            self.rests_until, self._passed = now + self._passed * _SECONDS_PER_RECORD, 0
+
+    def end_rest(self, now: float) -> bool:
+        """End a rest whose time is over, and tell whether there was one. A member must then fetch again."""
+        if self.rests_until is None or now < self.rests_until:
+            return False
+        self.rests_until = None
+        return True
