@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import faulthandler
 import io
 import logging
 import math
 import os
+import signal
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -28,6 +30,8 @@ logger = logging.getLogger("holdfast.run")
 _LEAVE_SECONDS = 5
 #: This many processes fit the usual limit of 1,024 open files.
 _MOST_WORKERS = 256
+#: `faulthandler` takes all of these signals, or none. Windows lacks SIGBUS.
+_FATAL_SIGNALS = ("SIGSEGV", "SIGBUS", "SIGFPE", "SIGILL", "SIGABRT")
 
 
 def run_worker(
@@ -84,8 +88,19 @@ def prepare_output() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
     # The program may have replaced `sys.stderr` with an object that has no file descriptor.
-    if not faulthandler.is_enabled() and sys.__stderr__ is not None and not sys.__stderr__.closed:
+    if not _handles_fatal_signals() and sys.__stderr__ is not None and not sys.__stderr__.closed:
         faulthandler.enable(sys.__stderr__)
+
+
+def _handles_fatal_signals() -> bool:
+    """Tell whether this process already has a handler that ``faulthandler`` would displace.
+
+    A JVM, for example, handles SIGSEGV in its ordinary work, and would crash without its handler.
+    """
+    # `signal.getsignal` misses the handlers that native code has installed since Python started.
+    handler_of = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int)(("PyOS_getsig", ctypes.pythonapi))
+    numbers = [getattr(signal, name) for name in _FATAL_SIGNALS if hasattr(signal, name)]
+    return any(handler_of(number) not in (signal.SIG_DFL, signal.SIG_IGN) for number in numbers)
 
 
 async def _run_handlers(bus: holdfast.Client, grace: float) -> None:

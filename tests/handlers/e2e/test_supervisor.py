@@ -221,8 +221,29 @@ async def test_a_record_that_crashes_its_workers_leaves_stacks_and_no_longer_pau
         await logged(r'app.py", line \d+ in parse', 3)
 
 
+NATIVE_HANDLERS = """
+import ctypes, faulthandler, signal
+from holdfast.integrations.running.command import prepare_output
+
+libc = ctypes.CDLL(None)
+libc.signal.argtypes = ctypes.c_int, ctypes.c_void_p
+for number in signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGABRT:
+    libc.signal(number, ctypes.cast(libc.getpid, ctypes.c_void_p))  # This handler does nothing.
+    prepare_output()
+    signal.raise_signal(number)
+    libc.signal(number, None)
+prepare_output()
+print(faulthandler.is_enabled())
+"""
+
+
+def test_a_runtime_keeps_its_handler_of_a_fatal_signal():
+    done = subprocess.run([sys.executable, "-c", NATIVE_HANDLERS], capture_output=True, text=True, check=True)
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
 def test_a_program_keeps_its_own_faulthandler(monkeypatch):
-    monkeypatch.setattr(faulthandler, "is_enabled", lambda: True)
+    assert faulthandler.is_enabled()  # pytest has enabled it.
     monkeypatch.setattr(faulthandler, "enable", Mock())
     prepare_output()
     faulthandler.enable.assert_not_called()
