@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeGuard, cast
 
 from holdfast.database.errors import no_connection, no_driver, no_transaction
@@ -68,15 +70,32 @@ def _check_status(connection: Sync | Async) -> None:
         raise no_transaction("call it within `with connection.transaction():`")
 
 
-def return_to_pool(connection: Any) -> None:
-    """Let psycopg's pool replace a connection that it has lent, and that is now closed.
+@contextmanager
+def returning_to_pool(connection: Any) -> Iterator[None]:
+    """Let psycopg's pool replace a connection that it has lent, and that the block closes.
 
-    By default, that pool does not notice a ``close``, and keeps the connection's place empty for good. An
-    open connection is never returned, because the program may still use it, or return it a second time.
+    By default, that pool does not notice a ``close``, and keeps the connection's place empty for good. Nor
+    does it notice a second return of a closed connection, and so it grows by one. An open connection is never
+    returned, because the program may still use it, or return it a second time.
     """
     pool: Any = getattr(connection, "_pool", None)
-    if hasattr(pool, "putconn") and connection.closed:
-        pool.putconn(connection)
+    if not hasattr(pool, "putconn"):
+        yield
+        return
+    before = _closed_returns(pool)
+    try:
+        yield
+    finally:
+        # A program's own `close` may return the connection, or only call psycopg's. The pool's count tells
+        # which, except in a pool with `reset=`, which counts later.
+        is_psycopgs = getattr(connection.close, "__module__", None) == "psycopg.connection"
+        only_closes = is_psycopgs or (not getattr(pool, "_reset", None) and _closed_returns(pool) == before)
+        if only_closes and connection.closed and connection._pool is pool:
+            pool.putconn(connection)
+
+
+def _closed_returns(pool: Any) -> int:
+    return int(pool.get_stats().get("returns_bad", 0))
 
 
 def tuple_rows() -> Any:

@@ -15,7 +15,7 @@ from holdfast.client.telemetry.long_waits import reporting_wait
 from holdfast.common.daemon_thread import DaemonThread
 from holdfast.common.tasks import retrieve_exception
 from holdfast.database.errors import DatabaseError
-from holdfast.database.postgres import return_to_pool
+from holdfast.database.postgres import returning_to_pool
 from holdfast.database.sockets import SilenceLimit
 from holdfast.database.untraced import untraced
 from holdfast.outbox.rows import Rows
@@ -133,18 +133,18 @@ class Link:
         # A pool may hand the connection to another attempt before `close` returns.
         self.connection = None
         try:
-            if self._limit is not None:
-                self._limit.lift()
-            if self.is_chosen:
-                self._outbox.close(connection)
-            else:
-                connection.close()
+            with returning_to_pool(connection):
+                if self._limit is not None:
+                    self._limit.lift()
+                if self.is_chosen:
+                    self._outbox.close(connection)
+                else:
+                    connection.close()
         except Exception as error:  # noqa: BLE001  (it is given up anyhow)
             logger.debug("outbox %s: closing: %s", self._outbox.table, describe(error))
         finally:
             self._outbox._own_settings.pop(id(connection), None)
             self._limit = None
-            return_to_pool(connection)
 
     def _close_late(self) -> None:
         """Close the connection in its thread, whenever the call that hangs there has ended."""

@@ -5,6 +5,7 @@ import threading
 from contextlib import ExitStack
 from unittest.mock import Mock
 
+import psycopg
 import pytest
 import sqlalchemy as sa
 from psycopg_pool import ConnectionPool
@@ -60,6 +61,63 @@ async def test_a_pool_replaces_the_connection_that_the_relay_has_lost(site, pool
         assert site.rows(f"SELECT pg_terminate_backend(pid) {LOCK_HOLDERS}") == [True]
         await relayed(site)
     use(pool, pool.max_size)
+
+
+class Proxy:
+    def __init__(self, pool):
+        self.lender, self.lent = pool, pool.getconn()
+
+    def __getattr__(self, name):
+        return getattr(self.lent, name)
+
+
+class Forwarding(Proxy):
+    def close(self):
+        self.lent.close()
+
+
+class Returning(Proxy):
+    def close(self):
+        self.lender.putconn(self.lent)
+
+
+class ClosingAndReturning(Proxy):
+    def close(self):
+        self.lent.close()
+        self.lender.putconn(self.lent)
+
+
+class ForwardingSubclass(psycopg.Connection):
+    def close(self):
+        super().close()
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+@pytest.mark.parametrize(
+    ("lend", "options"),
+    [
+        (ConnectionPool.getconn, {}),
+        (ConnectionPool.getconn, {"reset": id}),
+        (ConnectionPool.getconn, {"connection_class": ForwardingSubclass}),
+        (Proxy, {}),
+        (Proxy, {"reset": id}),
+        (Forwarding, {}),
+        (Returning, {}),
+        (Returning, {"reset": id}),
+        (ClosingAndReturning, {}),
+    ],
+)
+async def test_a_pool_gets_each_connection_back_once(postgres, lend, options, is_lost):
+    with ConnectionPool(postgres.dsn, min_size=1, **options) as pool:
+        pool.putconn = Mock(wraps=pool.putconn)
+        connecting = Connector(PostgresOutbox(), lambda: lend(pool), None)
+        link = await connecting.open()
+        if is_lost:
+            with pytest.raises(psycopg.OperationalError):
+                link.connection.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+        await connecting.discard(link)
+        await connecting.close()
+        assert pool.putconn.call_count == 1
 
 
 @with_psycopg
