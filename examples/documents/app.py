@@ -1,6 +1,6 @@
 """Creates the Flask application, its database, and the outbox and inbox in that database."""
 
-from typing import Any, cast
+from typing import Any
 
 from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
@@ -20,13 +20,16 @@ app.config.update(SQLALCHEMY_DATABASE_URI=settings.DATABASE_URL, MAX_CONTENT_LEN
 db = SQLAlchemy(app, model_class=Base)
 
 
-class HandlerSession(Session):
-    """Becomes `db.session` during each call of a handler with `once=`."""
+class HandlerSession(db.session.session_factory.class_):  # type: ignore[misc, name-defined]
+    """Becomes `db.session` during each call of a handler with `once=`, and has the same listeners."""
+
+    get_bind = Session.get_bind  # Flask-SQLAlchemy would choose another connection than the call's.
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
-        db.session.registry.set(cast(Any, self))
+        db.session.registry.set(self)
 
 
 with app.app_context():
-    database = Database(sessionmaker(db.engine, class_=HandlerSession, query_cls=db.Query), db.metadata)
+    session_options = db.session.session_factory.kw | {"bind": db.engine}
+    database = Database(sessionmaker(class_=HandlerSession, **session_options), db.metadata)

@@ -3,9 +3,12 @@
 import asyncio
 import json
 import os
+import re
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 import sqlalchemy as sa
@@ -145,6 +148,48 @@ def test_flask_sqlalchemy(engine, recipe, commits):
         assert (test.attempts("billing"), test.attempts("tips")) == ([1, 2, 1], [1])
     with engine.connect() as connection:
         assert sorted(connection.scalars(sa.select(Invoice.cents))) == ([1, 5] if commits else [5])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("source", ["docs/build/frameworks.md", "examples/documents/app.py"])
+def test_a_flask_handler_has_the_listeners_and_options_of_a_view(engine, source):
+    from flask import Flask
+    from flask_sqlalchemy import SQLAlchemy
+    from flask_sqlalchemy.session import Session
+
+    class OwnSession(Session):
+        pass
+
+    app, seen = Flask("shop"), []
+    app.config["SQLALCHEMY_DATABASE_URI"] = engine.url
+    db = SQLAlchemy(app, session_options={"class_": OwnSession, "autoflush": False, "info": {"user": "ada"}})
+
+    class Entry(db.Model):
+        text = sa.Column(sa.String, primary_key=True)
+
+    @sa.event.listens_for(db.session, "before_flush")
+    def audit(session, *_):
+        session.add_all([Entry(text=f"{session.info['user']} adds {each.text}") for each in session.new])
+
+    text = (Path(__file__).parents[2] / source).read_text()
+    names = {"app": app, "db": db, "Database": Database, "Any": Any} | vars(sa.orm)
+    exec(re.search(r"(?s)class HandlerSession.*?db\.metadata\)", text)[0], names)
+    sa.event.listen(db.session, "after_commit", lambda _: seen.append("commit"))
+    bus = holdfast.connect_sync(lazy=True, around=lambda _: app.app_context())
+
+    @bus.subscriber("orders", group="billing", once=names["database"])
+    def bill(order: str, session):
+        db.session.add(Entry(text=order))
+        seen.append((isinstance(db.session(), OwnSession), Entry.query.count()))
+
+    with app.app_context():
+        db.create_all()
+    with TestBus(bus) as test:
+        test.publish("orders", "a book")
+        test.settle()
+    assert seen == [(True, 0), "commit"]
+    with engine.connect() as connection:
+        assert sorted(connection.scalars(sa.select(Entry.text))) == ["a book", "ada adds a book"]
 
 
 async def test_an_engine_that_is_created_in_the_lifespan(engine, monkeypatch):
