@@ -153,6 +153,22 @@ class Postgres:
             replica.close()
         self.start()
 
+    def switch_over(self) -> Postgres:
+        """Promote the replica and return it. This server keeps its address, and follows it synchronously."""
+        assert self._replica is not None
+        primary = self._replica
+        self._stop(signal.SIGINT)
+        primary._sql("SELECT pg_promote()")
+        (self._home / "data/standby.signal").touch()
+        with (self._home / "data/postgresql.auto.conf").open("a") as settings:
+            settings.write(f"primary_conninfo = '{primary.dsn}'\n")
+        self.start()
+        primary._sql("ALTER SYSTEM SET synchronous_commit = remote_apply")
+        primary._sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
+        primary._sql("SELECT pg_reload_conf()")
+        primary._until("SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'")
+        return primary
+
     def close(self) -> None:
         """Stop it at once and remove everything."""
         if self._replica is not None:

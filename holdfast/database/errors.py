@@ -37,3 +37,8 @@ def sqlstate_of(error: BaseException) -> str | None:
         if code := getattr(each, "sqlstate", None) or getattr(each, "pgcode", None) or fields.get("C"):
             return str(code)
     return None
+
+
+def is_read_only_error(error: BaseException) -> bool:
+    """Tell whether PostgreSQL has refused a write, because the server or the transaction is read-only."""
+    return sqlstate_of(error) == "25006"

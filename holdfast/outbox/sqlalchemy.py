@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, overload
 from holdfast.client.model.encoding import Value, to_column
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.times import Time
-from holdfast.database.errors import DatabaseError
+from holdfast.database.errors import DatabaseError, is_read_only_error
 from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, through
 from holdfast.outbox.pace import Location, has_relays, wake
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
@@ -205,7 +205,12 @@ class SqlAlchemyOutbox(Rows):
         return list(_unbroken(connection).execute(statement(text), values).fetchall())
 
     def _change(self, connection: Any, text: str, values: Mapping[str, Any]) -> None:
-        execute(_unbroken(connection), text, values)
+        try:
+            execute(_unbroken(connection), text, values)
+        except Exception as error:
+            if is_read_only_error(error):
+                connection.invalidate()  # Its pool would lend the relay this connection again.
+            raise
 
 
 def _unbroken(connection: Connection) -> Connection:

@@ -44,7 +44,7 @@ ON_THE_NEWEST = {
     # If the driver's tests were not collected, pytest would fail for lack of a match.
     "asyncpg": ["tests/database", "-k", "asyncpg"],
     "psycopg2-binary": ["tests/database", "-k", "psycopg2"],
-    "pg8000 scramp asn1crypto python-dateutil six": ["tests/database/test_sockets.py", "-k", "pg8000"],
+    "pg8000 scramp asn1crypto python-dateutil six": ["tests/database", "-k", "pg8000"],
 }
 
 

@@ -17,6 +17,7 @@ from holdfast.integrations.sqlalchemy.forks import detach_forked_children
 from holdfast.integrations.sqlalchemy.once import warn_of_second_connections
 from holdfast.integrations.sqlalchemy.pools import warn_of_small_pool
 from holdfast.integrations.sqlalchemy.relaying import OwnOutbox, watching
+from holdfast.integrations.sqlalchemy.switchovers import leave_read_only_servers
 from holdfast.outbox.relay import Relay
 from holdfast.outbox.rows import TABLE
 
@@ -42,6 +43,7 @@ async def serving(
     warn_of_small_pool(plain, handlers)
     warn_of_second_connections(plain)
     detach_forked_children(plain)
+    leave_read_only_servers(plain)
     async with AsyncExitStack() as stack:
         # The pool's idle connections may belong to this event loop, which can end with the worker.
         if isinstance(engine, AsyncEngine):

@@ -1,0 +1,69 @@
+"""Makes a worker replace Django's connections to a server that has become read-only."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Any
+
+from django.db import Error, connections
+
+from holdfast.database.errors import is_read_only_error
+from holdfast.integrations.switchovers import Generations
+
+#: All threads share the generations of a database, because each thread keeps a connection of its own.
+_generations: dict[str, Generations] = {}
+#: Django's connection has its generation in this attribute.
+_GENERATION = "_holdfast_generation"
+
+
+@contextmanager
+def leaving_read_only_servers() -> Iterator[None]:
+    """Replace the connections of all threads if a server refuses the writes of a block."""
+    with ExitStack() as stack:
+        for connection in connections.all():
+            # A test may call a handler inside the test's own transaction, which must stay open.
+            if connection.vendor == "postgresql" and not connection.in_atomic_block:
+                stack.enter_context(_watching(connection))
+        yield
+
+
+@contextmanager
+def _watching(connection: Any) -> Iterator[None]:
+    alias, was_refused = connection.alias, False
+    generations = _generations.get(alias) or _generations.setdefault(
+        alias, Generations(f"DATABASES[{alias!r}]", time.monotonic)
+    )
+    if getattr(connection, _GENERATION, 0) != generations.current:
+        setattr(connection, _GENERATION, generations.current)
+        connection.close()
+
+    def note_refusal(execute: Callable[..., object], *arguments: object) -> object:
+        nonlocal was_refused
+        try:
+            return execute(*arguments)
+        except Error as error:
+            was_refused = was_refused or is_read_only_error(error)
+            raise
+
+    # `execute_wrapper` removes the last wrapper, which a listener of `connection_created` may have added.
+    connection.execute_wrappers.append(note_refusal)
+    try:
+        yield
+    finally:
+        connection.execute_wrappers.remove(note_refusal)
+        # If the server is gone by now, Django replaces the connection itself.
+        with suppress(Error):
+            if was_refused and generations.advance_if_read_only(connection):
+                _empty_pool(connection)
+
+
+def _empty_pool(connection: Any) -> None:
+    """Make Django's pool, if there is one, replace its connections."""
+    pool: Any = getattr(connection, "pool", None)
+    if hasattr(pool, "drain"):
+        pool.drain()
+    else:  # Before psycopg-pool 3.3, a pool replaces only the connections that come back closed.
+        connection.connection.close()
+        connection.close()
