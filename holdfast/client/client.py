@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from asyncio import _get_running_loop  # This returns None instead of raising if no loop runs.
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import timedelta
 from types import TracebackType
@@ -294,10 +294,10 @@ class Client(
     async def publish_many(
         self,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None = None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None = None,
         *,
-        timestamps: Sequence[Time] | None = None,
+        timestamps: Iterable[Time] | None = None,
         headers: HeadersInput = None,
         timeout: Duration | None = None,
         priority: str | None = None,

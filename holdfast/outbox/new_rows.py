@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
 import msgspec
 
-from holdfast.client.model.encoding import Value, to_column, to_value, to_values
+from holdfast.client.model.columns import to_column
+from holdfast.client.model.encoding import Value, to_value, to_values
 from holdfast.client.model.inputs import HeadersInput, Key, to_headers, to_idempotency_key, to_key
 from holdfast.client.model.times import Time, to_us
 from holdfast.client.model.trace_headers import Inject, make_inject
@@ -95,11 +96,11 @@ class NewRows:
     def _columns(
         self,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None,
         headers: HeadersInput,
-        idempotency_keys: Sequence[Key | None] | None,
-        timestamps: Sequence[Time] | None,
+        idempotency_keys: Iterable[Key | None] | None,
+        timestamps: Iterable[Time] | None,
     ) -> Columns:
         """Build and check all rows before any is stored, as ``row`` does for one."""
         topic, bodies = _topic(topic), list(to_values(values))
@@ -128,7 +129,7 @@ class NewRows:
         return make_inject(enabled=True)
 
 
-def _column(given: Sequence[Any] | None, field: str, count: int) -> Sequence[Any]:
+def _column(given: Iterable[Any] | None, field: str, count: int) -> Sequence[Any]:
     column = [None] * count if given is None else to_column(given, field)
     if len(column) != count:
         raise InvalidArgumentError(f"{len(column)} {field} for {count} values", metadata={"field": field})

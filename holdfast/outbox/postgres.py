@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, overload
 from weakref import WeakSet
 
@@ -109,35 +109,35 @@ class PostgresOutbox(Rows):
         self,
         connection: Sync,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None = None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None = None,
         *,
-        timestamps: Sequence[Time] | None = None,
+        timestamps: Iterable[Time] | None = None,
         headers: HeadersInput = None,
-        idempotency_keys: Sequence[Key | None] | None = None,
+        idempotency_keys: Iterable[Key | None] | None = None,
     ) -> None: ...
     @overload
     def put_many(
         self,
         connection: Async,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None = None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None = None,
         *,
-        timestamps: Sequence[Time] | None = None,
+        timestamps: Iterable[Time] | None = None,
         headers: HeadersInput = None,
-        idempotency_keys: Sequence[Key | None] | None = None,
+        idempotency_keys: Iterable[Key | None] | None = None,
     ) -> Coroutine[Any, Any, None]: ...
     def put_many(
         self,
         connection: Sync | Async,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None = None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None = None,
         *,
-        timestamps: Sequence[Time] | None = None,
+        timestamps: Iterable[Time] | None = None,
         headers: HeadersInput = None,
-        idempotency_keys: Sequence[Key | None] | None = None,
+        idempotency_keys: Iterable[Key | None] | None = None,
     ) -> Coroutine[Any, Any, None] | None:
         """Store many records in their order, much faster than a loop of ``put``.
 

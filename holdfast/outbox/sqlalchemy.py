@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any, overload
 
-from holdfast.client.model.encoding import Value, to_column
+from holdfast.client.model.columns import to_column
+from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.times import Time
 from holdfast.database.errors import DatabaseError, is_read_only_error
@@ -116,35 +117,35 @@ class SqlAlchemyOutbox(Rows):
         self,
         session: Sync,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None = None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None = None,
         *,
-        timestamps: Sequence[Time] | None = None,
+        timestamps: Iterable[Time] | None = None,
         headers: HeadersInput = None,
-        idempotency_keys: Sequence[Key | None] | None = None,
+        idempotency_keys: Iterable[Key | None] | None = None,
     ) -> None: ...
     @overload
     def put_many(
         self,
         session: Async,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None = None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None = None,
         *,
-        timestamps: Sequence[Time] | None = None,
+        timestamps: Iterable[Time] | None = None,
         headers: HeadersInput = None,
-        idempotency_keys: Sequence[Key | None] | None = None,
+        idempotency_keys: Iterable[Key | None] | None = None,
     ) -> Coroutine[Any, Any, None]: ...
     def put_many(
         self,
         session: Sync | Async,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None = None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None = None,
         *,
-        timestamps: Sequence[Time] | None = None,
+        timestamps: Iterable[Time] | None = None,
         headers: HeadersInput = None,
-        idempotency_keys: Sequence[Key | None] | None = None,
+        idempotency_keys: Iterable[Key | None] | None = None,
     ) -> Coroutine[Any, Any, None] | None:
         """Store many records in their order, much faster than a loop of ``put``.
 

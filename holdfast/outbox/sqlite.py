@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from holdfast.client.model.encoding import Value
@@ -58,12 +58,12 @@ class SqliteOutbox(Rows):
         self,
         connection: sqlite3.Connection,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None = None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None = None,
         *,
-        timestamps: Sequence[Time] | None = None,
+        timestamps: Iterable[Time] | None = None,
         headers: HeadersInput = None,
-        idempotency_keys: Sequence[Key | None] | None = None,
+        idempotency_keys: Iterable[Key | None] | None = None,
     ) -> None:
         """Store many records in their order, much faster than a loop of ``put``.
 

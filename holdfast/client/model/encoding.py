@@ -17,6 +17,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
+from holdfast.client.model.columns import to_column
 from holdfast.client.model.inputs import to_key
 from holdfast.client.model.round_trips import describe_loss
 from holdfast.client.model.types import Record
@@ -76,35 +77,10 @@ def to_values(values: Iterable[Value]) -> Sequence[bytes]:
     """Encode the values of many records; the result does not change when ``values`` does.
 
     Raises:
-        InvalidArgumentError: ``values`` is a single value, or a value cannot be encoded.
+        InvalidArgumentError: ``values`` is a single value or a table, or a value cannot be encoded.
     """
     column = to_column(values, "values")
     return [to_value(value) for value in column] if set(map(type, column)) - {bytes} else column
-
-
-def to_column(given: Iterable[Any], field: str) -> Sequence[Any]:
-    """Copy an argument that has one entry for each record.
-
-    Raises:
-        InvalidArgumentError: the argument is a single value, such as a text.
-    """
-    if _is_one(given):
-        raise InvalidArgumentError(
-            f"{field} must be a sequence with one value for each record, not a {type(given).__qualname__}",
-            metadata={"field": field},
-        )
-    return given if isinstance(given, tuple) else list(given)
-
-
-def _is_one(values: object) -> bool:
-    """Tell whether an argument is a single value. Models and named tuples are, although they are iterable."""
-    return (
-        isinstance(values, bytes | bytearray | memoryview | str | Mapping)
-        or not isinstance(values, Iterable)
-        or hasattr(values, "_fields")
-        or is_pydantic(type(values))
-        or is_lazy_text(type(values))
-    )
 
 
 @lru_cache(_MAX_TYPES)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
 
 import grpc
 
+from holdfast.client.model.columns import to_entries
 from holdfast.client.model.encoding import Value, to_value, to_values
 from holdfast.client.model.inputs import HeadersInput, Key, to_headers, to_key
 from holdfast.client.model.times import to_seconds
@@ -221,9 +222,9 @@ class Producer:
     async def publish_many(
         self,
         topic: str,
-        values: Sequence[Value],
-        keys: Sequence[Key | None] | None,
-        timestamps: Sequence[Any] | None,
+        values: Iterable[Value],
+        keys: Iterable[Key | None] | None,
+        timestamps: Iterable[Any] | None,
         headers: HeadersInput,
         timeout: float | None,
     ) -> PublishSummary:
@@ -757,9 +758,9 @@ async def _stream_error(call: _Stream, failure: BaseException, endpoint: Endpoin
 
 
 def _columns(
-    values: Sequence[Value],
-    keys: Sequence[Key | None] | None,
-    timestamps: Sequence[Any] | None,
+    values: Iterable[Value],
+    keys: Iterable[Key | None] | None,
+    timestamps: Iterable[Any] | None,
     wall_us: Callable[[], int],
     event_us: Callable[[Any], int],
 ) -> tuple[Sequence[bytes], list[bytes] | None, Sequence[int]]:
@@ -767,11 +768,13 @@ def _columns(
     count = len(encoded)
     column: list[bytes] | None = None
     if keys is not None:
+        keys = to_entries(keys, "keys")
         if len(keys) != count:
             raise InvalidArgumentError(f"{len(keys)} keys for {count} values", metadata={"field": "keys"})
         column = [key if type(key) is bytes else b"" if key is None else to_key(key) for key in keys]
     if timestamps is None:
         return encoded, column, [wall_us()] * count
+    timestamps = to_entries(timestamps, "timestamps")
     if len(timestamps) != count:
         raise InvalidArgumentError(
             f"{len(timestamps)} timestamps for {count} values", metadata={"field": "timestamps"}

@@ -8,7 +8,7 @@ from __future__ import annotations
 import inspect
 import logging
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from types import FrameType, ModuleType
 from typing import Any, ParamSpec, TypeVar
@@ -54,12 +54,12 @@ def publish(
 
 def publish_many(
     topic: str,
-    values: Sequence[object],
-    keys: Sequence[str | bytes | None] | None = None,
+    values: Iterable[object],
+    keys: Iterable[str | bytes | None] | None = None,
     *,
-    timestamps: Sequence[datetime] | None = None,
+    timestamps: Iterable[datetime] | None = None,
     headers: Mapping[str, str | bytes] | None = None,
-    idempotency_keys: Sequence[str | bytes | None] | None = None,
+    idempotency_keys: Iterable[str | bytes | None] | None = None,
 ) -> None:
     """Store many records in the outbox in their order, much faster than a loop of ``publish``.
 
