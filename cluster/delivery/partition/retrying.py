@@ -15,8 +15,9 @@ import msgspec
 from holdfast.common.offset_runs import Range
 from holdfast.storage.retries import RetryHead, State
 
-# A load compares each row's state with these two, and looking up a member of an enum is slow.
+# A load compares each row's state with these, and looking up a member of an enum is slow.
 _PARKED, _SUSPECT = State.PARKED, State.SUSPECT
+_PARKS = (State.PARKED, State.PARKED_FOR_GOOD)
 
 
 class Retry(msgspec.Struct, gc=False):
@@ -41,7 +42,7 @@ class Retry(msgspec.Struct, gc=False):
 
     @property
     def parked(self) -> bool:
-        return self.state in (State.PARKED, State.PARKED_FOR_GOOD)
+        return self.state in _PARKS
 
     def is_due(self, stamp_us: int) -> bool:
         """Tell whether the record is due, and neither parked nor waiting for a charge to be stored."""
@@ -198,7 +199,7 @@ class Retrying:
         """Tell whether a record has used all its attempts and has to become a dead letter."""
         row = self._rows.get(offset)
         return (
-            row is not None and not row.charged and not row.parked and 0 < self.max_attempts <= row.attempts
+            row is not None and 0 < self.max_attempts <= row.attempts and not row.charged and not row.parked
         )
 
     @property
@@ -227,7 +228,7 @@ class Retrying:
         if row.armed or row.charged or row.parked or self.exhausted(offset):
             return
         row.armed = True
-        heap = self._suspects.setdefault(row.width, []) if row.state == State.SUSPECT else self._armed
+        heap = self._suspects.setdefault(row.width, []) if row.state == _SUSPECT else self._armed
         self._push(heap, row.due_us, offset)
 
     def disarm(self, offset: int) -> None:
