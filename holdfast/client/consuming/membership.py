@@ -84,7 +84,8 @@ class Membership:
     @property
     def session(self) -> str:
         """Return the name of this connection in transactions, which is empty between connections."""
-        return self._core.view.session
+        # Only the assignment applies the granted claims. Until then, a transaction would find no lease.
+        return self._core.view.session if self._core.is_assigned else ""
 
     @property
     def failure(self) -> HoldfastError | None:
