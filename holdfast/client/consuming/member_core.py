@@ -148,6 +148,8 @@ class MemberCore:
         #: The last Settle had ``may_wait`` set, which allows the broker to delay storing it.
         self._sent_may_wait = False
         self._last_settle_at = self._last_heartbeat_at = -math.inf
+        #: The leader has kept the member waiting for its Welcome, and could send no recall meanwhile.
+        self._may_miss_recall = False
         self._joined_us = wall_us()
 
     @property
@@ -464,6 +466,9 @@ class MemberCore:
             self._confirmed(response.settled)
         elif kind == "committed":
             self._commit(response.committed)
+        elif kind == "heartbeat" and not self.is_assigned:
+            self._may_miss_recall = True
+            self.leases.doubt()
         elif kind == "welcome":
             self._welcome(response.welcome)
         elif kind == "assignment":
@@ -564,6 +569,10 @@ class MemberCore:
         if self._kept is not None:
             self._kept = None
             self._renew_leases()
+            if self._may_miss_recall:
+                # A recall follows the assignment, so begin no record until a probe has been answered.
+                self._may_miss_recall = False
+                self.leases.doubt()
         missing = frozenset(assignment.missing_topics)
         for topic in sorted(missing - view.missing_topics):
             logger.warning("group %s: topic %r does not exist; waiting for it", self.hello.group, topic)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import ExitStack
 from typing import NamedTuple
@@ -215,7 +216,8 @@ class MemberSession:
             HoldfastError: the stream ended for another reason than an orderly leave.
         """
         session = self._session
-        sent_at, has_turn = self._loop.time(), False
+        # A heartbeat before the Welcome stops a worker's prefetched records, which no recall can reach yet.
+        sent_at, has_turn = -math.inf if self._live.is_loading(session) else self._loop.time(), False
         while True:
             self._wake.clear()
             if session.ended is not None:
