@@ -40,8 +40,8 @@ class BrokerProcess:
         self.prefix: list[str] = []
         #: The tree of a released commit, run from the next start on; None: the package of this process.
         self.release: Path | None = None
-        #: This module runs the ``holdfast`` command.
-        self._module = module
+        #: This module runs the ``holdfast`` command, from the next start on.
+        self.module = module
         self._process: subprocess.Popen[bytes] | None = None
         #: Called when a process has been started or has ended.
         self._changed = changed
@@ -79,7 +79,7 @@ class BrokerProcess:
             inherited |= released.environment(self.release)
         with self.log_path.open("ab") as log:
             self._process = subprocess.Popen(
-                [*self.prefix, sys.executable, "-m", self._module, "serve"],
+                [*self.prefix, sys.executable, "-m", self.module, "serve"],
                 env=inherited | self.env,
                 stdin=subprocess.DEVNULL,
                 stdout=log,

@@ -43,6 +43,7 @@ ORDER = (
     "two-disks-lost",
     "delivery",
     "bad-day",
+    "bad-night",
     "exactly-once",
     "exactly-once-postgres",
     "parcels",

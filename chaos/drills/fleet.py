@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import ExitStack, asynccontextmanager
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 
 from holdfast.chaos import disk, released
@@ -19,7 +18,7 @@ from holdfast.chaos.drills.load import LoadPlan
 from holdfast.chaos.drills.processors import ProcessorClock
 from holdfast.chaos.drills.scene import Drill, Scene, Target
 from holdfast.chaos.drills.target import LocalTarget
-from holdfast.chaos.drills.variables import read_number, read_steps
+from holdfast.chaos.drills.variables import read_number, read_release, read_steps
 from holdfast.chaos.drills.volumes import move_to_volumes
 from holdfast.chaos.fleet.capacity import Trial, find_capacity, try_rate
 from holdfast.chaos.fleet.control import Fleet, running_fleet
@@ -115,7 +114,10 @@ class FleetDrill(Drill):
 
     def unable(self, target: Target) -> str:
         try:
-            self._brokers_of, self._clients_of = _release("DRILL_BROKERS_OF"), _release("DRILL_CLIENTS_OF")
+            self._brokers_of, self._clients_of = (
+                read_release(os.environ, "DRILL_BROKERS_OF"),
+                read_release(os.environ, "DRILL_CLIENTS_OF"),
+            )
         except released.MissingReleaseError as error:
             return str(error)
         return super().unable(target) or (disk.missing() if self._iops else "") or ""
@@ -249,9 +251,3 @@ async def _measure_capacity(scene: Scene, fleet: Fleet) -> float:
     best = await find_capacity(attempt, _PRECISION)
     await fleet.finish()
     return best.rate
-
-
-def _release(variable: str) -> Path | None:
-    """Return the tree of the commit that a variable names, or None for this checkout."""
-    commit = os.environ.get(variable)
-    return released.source(released.LAST_RELEASE if commit == "last" else commit) if commit else None

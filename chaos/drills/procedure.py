@@ -47,16 +47,28 @@ class Operator:
             FailedPreconditionError: the command has ended otherwise in all attempts.
         """
         for _ in range(_ATTEMPTS):
-            process = await self._programs.run("command", *shlex.split(line))
-            async with asyncio.timeout(2 * STALL_SECONDS):
-                output = (await process.communicate())[0].decode()
-            self._scene.say(f"holdfast {line}: status {process.returncode}; {output.strip()[:200]}")
-            if process.returncode == status:
+            ended_with, output = await self.run_once(line)
+            if ended_with == status:
                 return output
-        log = await asyncio.to_thread(Path(self._programs.log_name).read_text)
         raise FailedPreconditionError(
-            f"holdfast {line} did not end with status {status}: {output[-500:]}{log[-1000:]}"
+            f"holdfast {line} did not end with status {status}: {output[-500:]}{await self.log_tail()}"
         )
+
+    async def run_once(self, line: str, seconds: float = 2 * STALL_SECONDS) -> tuple[int, str]:
+        """Run a command, and return its exit status and its output.
+
+        Raises:
+            TimeoutError: the command has not ended within ``seconds``.
+        """
+        process = await self._programs.run("command", *shlex.split(line))
+        async with asyncio.timeout(seconds):
+            output = (await process.communicate())[0].decode()
+        self._scene.say(f"holdfast {line}: status {process.returncode}; {output.strip()[:200]}")
+        return await process.wait(), output
+
+    async def log_tail(self) -> str:
+        """Return the end of what the commands have written to their standard error."""
+        return (await asyncio.to_thread(Path(self._programs.log_name).read_text))[-1000:]
 
     async def interrupt(self, line: str, has_begun: Callable[[], Awaitable[bool]]) -> None:
         """Kill a command as soon as its first change shows. The command may have ended by then."""

@@ -8,13 +8,20 @@ import signal
 import sys
 from asyncio.subprocess import PIPE, Process
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
+from holdfast.chaos import released
 from holdfast.chaos.drills.scene import Scene
 from holdfast.chaos.keeper import Keeper
+
+_LAUNCHER = Path(__file__).resolve().parents[1] / "fleet" / "launcher.py"
 
 
 class Programs:
     """Processes of one module, by name; those that die by themselves are started again.
+
+    Args:
+        release: the tree from which the module imports the client. Its own name is then its first argument.
 
     Attributes:
         log_name: where all of them write what they have to say.
@@ -28,12 +35,14 @@ class Programs:
         module: str,
         arguments: Sequence[str],
         environment: Mapping[str, str] | None = None,
+        *,
+        release: Path | None = None,
     ) -> None:
-        self.environment = dict(environment or {})
+        self.environment = {**(environment or {}), **(released.environment(release) if release else {})}
         self.log_name = str(scene.directory / f"{module.rpartition('.')[2]}.log")
         self.died: list[tuple[str, int, int]] = []
         self._scene = scene
-        self._command = [sys.executable, "-m", module, *arguments]
+        self._command = [sys.executable, str(_LAUNCHER) if release else "-m", module, *arguments]
         self._keeper = Keeper()
         self._running: dict[str, Process] = {}
         self._watchers: dict[str, asyncio.Task[None]] = {}

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from pathlib import Path
 
+from holdfast.chaos import released
 from holdfast.errors import InvalidArgumentError
 
 
@@ -31,3 +33,13 @@ def read_steps(variables: Mapping[str, str], steps: Collection[str]) -> tuple[st
     if unknown := [name for name in chosen if name not in steps]:
         raise InvalidArgumentError(f"DRILL_STEPS names {unknown[0]!r}; the steps are {', '.join(steps)}")
     return tuple(name for name in steps if name in chosen)
+
+
+def read_release(variables: Mapping[str, str], name: str) -> Path | None:
+    """Return the tree of the commit that a variable names, or None for this checkout.
+
+    Raises:
+        MissingReleaseError: this checkout lacks the commit.
+    """
+    commit = variables.get(name)
+    return released.source(released.LAST_RELEASE if commit == "last" else commit) if commit else None

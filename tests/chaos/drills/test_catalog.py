@@ -19,7 +19,7 @@ PROMISED = (
     "clock-skew", "slow-consumer", "wiped-node", "power-loss-one", "power-loss-all", "bit-flip",
     "exactly-once", "exactly-once-postgres", "delivery", "delays", "grow-and-shrink", "replace-broker",
     "restore", "overload", "noisy-neighbour", "retry-storm", "reconnect-storm", "many-clients",
-    "two-disks-lost", "compaction", "site-switch", "bad-day",
+    "two-disks-lost", "compaction", "site-switch", "bad-day", "bad-night",
 )  # fmt: skip
 
 

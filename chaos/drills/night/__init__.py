@@ -1,0 +1,1 @@
+"""Holds the parts of the drill ``bad-night``."""
