@@ -132,6 +132,18 @@ def scan_heads(r: Reader, flow: bytes, start: int = 0) -> Iterator[tuple[int, Re
         yield _OFFSET.unpack_from(key, len(flow))[0], _decode_head(value)
 
 
+def skim(r: Reader, flow: bytes, start: int, wanted: bytes) -> Iterator[tuple[int, RetryHead | RetryRow]]:
+    """Yield what ``scan_heads`` yields, but the whole row wherever its texts may contain ``wanted``."""
+    for key, value in r.scan(Table.RETRIES, flow + _OFFSET.pack(start), flow_keys.after(flow)):
+        yield _OFFSET.unpack_from(key, len(flow))[0], _skim(value, wanted)
+
+
+def skim_one(r: Reader, flow: bytes, offset: int, wanted: bytes) -> RetryHead | RetryRow | None:
+    """Return what ``skim`` yields for one record, or None if the record has no row."""
+    value = r.get(Table.RETRIES, flow + _OFFSET.pack(offset))
+    return None if value is None else _skim(value, wanted)
+
+
 def offsets(r: Reader, flow: bytes, start: int, end: int) -> Iterator[int]:
     """Yield the offsets of the rows of a flow with ``start <= offset < end``, ascending."""
     for key in r.scan_keys(Table.RETRIES, flow + _OFFSET.pack(start), flow + _OFFSET.pack(end)):
@@ -164,6 +176,10 @@ def drop(w: Writer, flow: bytes, limit: int, below: int | None = None) -> int:
 def count(r: Reader) -> int:
     """Count the retry rows of all groups."""
     return r.count(Table.RETRIES)
+
+
+def _skim(value: bytes, wanted: bytes) -> RetryHead | RetryRow:
+    return _decode(value) if wanted in value else _decode_head(value)
 
 
 def _decode_head(value: bytes) -> RetryHead:

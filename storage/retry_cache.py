@@ -14,12 +14,15 @@ import threading
 from array import array
 from bisect import bisect_right
 from collections import deque
+from contextlib import AbstractContextManager
 from typing import NamedTuple
 
 #: A retry row's key is the key of its flow, followed by an offset of this many bytes.
 _OFFSET_BYTES = 8
 #: The cache knows the changes of the latest few periods. What was derived before them is dropped.
 _PERIODS, _PERIOD_CHANGES = 8, 32_768
+#: The flows share this many locks for ``Mark.turn``.
+_TURNS = 256
 
 #: This maps each flow to the numbers of its changes, and to the offsets that they changed.
 _Period = dict[bytes, tuple["array[int]", "array[int]"]]
@@ -46,6 +49,7 @@ class RetryCache:
         self._periods: deque[tuple[int, _Period]] = deque([(0, {})], maxlen=_PERIODS)
         self._values: dict[bytes, tuple[int, object]] = {}
         self._lock = threading.Lock()
+        self._turns = [threading.Lock() for _ in range(_TURNS)]
 
     def note(self, key: bytes) -> None:
         """Note that a retry row is about to be written or deleted."""
@@ -94,6 +98,10 @@ class Mark(NamedTuple):
 
     cache: RetryCache
     number: int
+
+    def turn(self, flow: bytes) -> AbstractContextManager[object]:
+        """Return a lock to hold from ``get`` to ``put``, so that threads do not all read the same rows."""
+        return self.cache._turns[hash(flow) % _TURNS]
 
     def get(self, flow: bytes) -> Derived | None:
         """Return what was last derived from a flow's rows, or None if they must all be read."""

@@ -8,21 +8,33 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
 from itertools import compress
 from operator import not_
 from typing import NamedTuple
 
-from holdfast.cluster.delivery.log.stuck_times import held_mark_from, late_from, stuck_from
+from holdfast.cluster.delivery.log.stuck_times import TELLING_ERROR, late_from, stuck_from
 from holdfast.cluster.state.retry_view import is_removed
 from holdfast.storage import retries
 from holdfast.storage.bits import CHUNK_BITS
 from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import NEVER_US, RetryHead, RetryRow, State
+from holdfast.storage.retry_cache import Mark
 
-_PARKED = (State.PARKED, State.PARKED_FOR_GOOD)
+#: These bits make up a record's kind.
+_PARKED, _POSTPONED, _FOR_GOOD, _SUSPECT = 1, 2, 4, 8
+_KIND_OF_STATE = {
+    State.WAITING: 0,
+    State.PARKED: _PARKED,
+    State.PARKED_FOR_GOOD: _PARKED,
+    State.SUSPECT: _SUSPECT,
+}
+
+#: This holds a record's offset, its kind, its first failure, and the times from which it is stuck and late.
+_Entry = tuple[int, int, int, int, int]
 
 
 class OffsetSet:
@@ -30,9 +42,12 @@ class OffsetSet:
 
     __slots__ = ("_size", "chunks")
 
-    def __init__(self) -> None:
-        self.chunks: dict[int, int] = {}
-        self._size = 0
+    def __init__(self, offsets: Iterable[int] = ()) -> None:
+        chunks = defaultdict[int, int](int)
+        for offset in offsets:
+            chunks[offset // CHUNK_BITS] |= 1 << offset % CHUNK_BITS
+        self.chunks = dict(chunks)
+        self._size = sum(map(int.bit_count, chunks.values()))
 
     def __len__(self) -> int:
         return self._size
@@ -46,18 +61,13 @@ class OffsetSet:
         twin.chunks, twin._size = self.chunks.copy(), self._size
         return twin
 
-    def add(self, offset: int) -> None:
-        """Add an offset that the set does not hold."""
+    def flip(self, offset: int) -> None:
+        """Add an offset, or remove it if the set holds it."""
         chunk, bit = divmod(offset, CHUNK_BITS)
-        self.chunks[chunk] = self.chunks.get(chunk, 0) | 1 << bit
-        self._size += 1
-
-    def discard(self, offset: int) -> None:
-        if self._size and offset in self:
-            chunk, bit = divmod(offset, CHUNK_BITS)
-            if left := self.chunks.pop(chunk) ^ 1 << bit:
-                self.chunks[chunk] = left
-            self._size -= 1
+        before = self.chunks.pop(chunk, 0)
+        self._size += 1 if (after := before ^ 1 << bit) > before else -1
+        if after:
+            self.chunks[chunk] = after
 
 
 class _Times:
@@ -65,8 +75,9 @@ class _Times:
 
     __slots__ = ("_ascending", "by_record")
 
-    def __init__(self) -> None:
-        self.by_record, self._ascending = array("q"), array("q")
+    def __init__(self, times: Sequence[int] = ()) -> None:
+        self.by_record, ascending = array("q", times), sorted(times)
+        self._ascending = array("q", ascending[: bisect_left(ascending, NEVER_US)])
 
     def __copy__(self) -> _Times:
         twin = _Times()
@@ -85,6 +96,11 @@ class _Times:
     def delete(self, index: int) -> None:
         if (time_us := self.by_record.pop(index)) != NEVER_US:
             del self._ascending[bisect_right(self._ascending, time_us) - 1]
+
+    def set(self, index: int, time_us: int) -> None:
+        if time_us != self.by_record[index]:
+            self.delete(index)
+            self.insert(index, time_us)
 
     def count_reached(self, now_us: int) -> int:
         return bisect_right(self._ascending, now_us)
@@ -111,13 +127,16 @@ class FailedRecords:
         for_good_offsets: those that stay parked until somebody restores them.
     """
 
-    def __init__(self) -> None:
-        self.offsets = array("q")
-        self.parked_offsets, self.postponed_offsets = OffsetSet(), OffsetSet()
-        self.for_good_offsets, self._suspects = OffsetSet(), OffsetSet()
-        self._first_failed, self._stuck_from = _Times(), _Times()
+    def __init__(self, entries: Sequence[_Entry] = ()) -> None:
+        offsets, kinds, first_failed, stuck, late = zip(*entries, strict=True) if entries else ((),) * 5
+        self.offsets, self._kinds = array("q", offsets), bytearray(kinds)
+        self.parked_offsets, self.postponed_offsets, self.for_good_offsets, self._suspects = (
+            OffsetSet(compress(offsets, map(bit.__and__, kinds)))
+            for bit in (_PARKED, _POSTPONED, _FOR_GOOD, _SUSPECT)
+        )
+        self._first_failed, self._stuck_from = _Times(first_failed), _Times(stuck)
         #: Only postponed records have a time here: the end of the wait that counts as planned.
-        self._late_from = _Times()
+        self._late_from = _Times(late)
 
     def __len__(self) -> int:
         return len(self.offsets)
@@ -184,28 +203,30 @@ class FailedRecords:
         index = bisect_left(self.offsets, offset)
         return index if index < len(self.offsets) and self.offsets[index] == offset else None
 
-    def _add(self, offset: int, row: RetryHead | RetryRow, stuck_us: int) -> None:
+    def _put(self, offset: int, entry: _Entry | None) -> None:
+        """Add, change or remove a record. Another failure of a known record usually changes nothing."""
         index = bisect_left(self.offsets, offset)
-        self.offsets.insert(index, offset)
-        self._first_failed.insert(index, row.first_failed_us)
-        self._stuck_from.insert(index, stuck_us)
-        self._late_from.insert(index, min(stuck_us, late_from(row)) if row.is_postponed else NEVER_US)
-        if row.is_postponed:
-            self.postponed_offsets.add(offset)
-        if row.state in _PARKED:
-            self.parked_offsets.add(offset)
-        elif row.state == State.SUSPECT:
-            self._suspects.add(offset)
-        if row.due_us == NEVER_US:
-            self.for_good_offsets.add(offset)
-
-    def _discard(self, offset: int) -> None:
-        if (index := self._index(offset)) is not None:
-            del self.offsets[index]
-            for times in (self._first_failed, self._stuck_from, self._late_from):
+        is_known = index < len(self.offsets) and self.offsets[index] == offset
+        flipped = (self._kinds[index] if is_known else 0) ^ (entry[1] if entry else 0)
+        columns = self._first_failed, self._stuck_from, self._late_from
+        if entry and is_known:
+            self._kinds[index] = entry[1]
+            for times, time_us in zip(columns, entry[2:], strict=True):
+                times.set(index, time_us)
+        elif entry:
+            self.offsets.insert(index, offset)
+            self._kinds.insert(index, entry[1])
+            for times, time_us in zip(columns, entry[2:], strict=True):
+                times.insert(index, time_us)
+        elif is_known:
+            del self.offsets[index], self._kinds[index]
+            for times in columns:
                 times.delete(index)
-            for kind in (self.parked_offsets, self.postponed_offsets, self.for_good_offsets, self._suspects):
-                kind.discard(offset)
+        if flipped:
+            sets = self.parked_offsets, self.postponed_offsets, self.for_good_offsets, self._suspects
+            for bit, members in zip((_PARKED, _POSTPONED, _FOR_GOOD, _SUSPECT), sets, strict=True):
+                if flipped & bit:
+                    members.flip(offset)
 
 
 NO_FAILED_RECORDS = FailedRecords()
@@ -231,44 +252,49 @@ class FlowRetries(NamedTuple):
         Raises:
             DamagedRowError: a row that is needed is damaged.
         """
-        failed, changed = self._cached(reader) or (None, set())
-        if failed is None:
-            heads = list(retries.scan_heads(reader, self.flow, self.first))
-            failed, looked = FailedRecords(), len(heads)
-            for offset, head in heads:
-                # Only the errors tell whether an inbox has postponed a record.
-                row = retries.read(reader, self.flow, offset) if head.is_postponed else head
-                self._take(reader, failed, offset, row)
-        elif looked := len(changed):
-            failed = copy(failed)
-            for offset in changed:
-                failed._discard(offset)
-                if offset >= self.first:
-                    self._take(reader, failed, offset, retries.read(reader, self.flow, offset))
-        if reader.retry_mark is not None:
-            reader.retry_mark.put(self.flow, _Cached(self, failed))
+        if (mark := reader.retry_mark) is None:
+            return self._read_all(reader)
+        with mark.turn(self.flow):
+            cached = self._cached(mark)
+            failed, looked = self._read_all(reader) if cached is None else self._read_again(reader, *cached)
+            mark.put(self.flow, _Cached(self, failed))
         return failed, looked
 
-    def _cached(self, reader: Reader) -> tuple[FailedRecords, set[int]] | None:
+    def _read_all(self, reader: Reader) -> tuple[FailedRecords, int]:
+        rows = retries.skim(reader, self.flow, self.first, TELLING_ERROR)
+        entries = [self._entry(reader, offset, row) for offset, row in rows]
+        return FailedRecords(list(filter(None, entries))), len(entries)
+
+    def _read_again(
+        self, reader: Reader, failed: FailedRecords, changed: set[int]
+    ) -> tuple[FailedRecords, int]:
+        if changed:
+            failed = copy(failed)
+        for offset in sorted(changed):
+            row = retries.skim_one(reader, self.flow, offset, TELLING_ERROR) if offset >= self.first else None
+            failed._put(offset, None if row is None else self._entry(reader, offset, row))
+        return failed, len(changed)
+
+    def _cached(self, mark: Mark) -> tuple[FailedRecords, set[int]] | None:
         """Return the cached records and the offsets to read again, or None if all rows must be read."""
-        derived = None if reader.retry_mark is None else reader.retry_mark.get(self.flow)
+        derived = mark.get(self.flow)
         if derived is None or not isinstance(derived.value, _Cached):
             return None
         was, failed = derived.value
         is_rewritten = was.state.rewrites.changed_at != self.state.rewrites.changed_at
         if is_rewritten or was.has_limit != self.has_limit or was.first > self.first:
             return None
+        if len(derived.changed) > len(failed):
+            return None  # A scan is quicker than as many lookups.
         return failed, derived.changed.union(failed.offsets[: bisect_left(failed.offsets, self.first)])
 
-    def _take(
-        self, reader: Reader, failed: FailedRecords, offset: int, row: RetryHead | RetryRow | None
-    ) -> None:
-        if row is None or is_removed(reader, (*self.key, offset), self.state):
-            return
-        stuck_us = stuck_from(row, has_limit=self.has_limit)
-        if row.is_postponed and isinstance(row, RetryRow):
-            stuck_us = min(stuck_us, held_mark_from(row))
-        failed._add(offset, row, stuck_us)
+    def _entry(self, reader: Reader, offset: int, row: RetryHead | RetryRow) -> _Entry | None:
+        if offset < self.state.rewrites.removed_below and is_removed(reader, (*self.key, offset), self.state):
+            return None
+        kind, stuck_us = _KIND_OF_STATE[row.state], stuck_from(row, has_limit=self.has_limit)
+        if row.is_postponed:
+            return offset, kind | _POSTPONED, row.first_failed_us, stuck_us, min(stuck_us, late_from(row))
+        return offset, kind | _FOR_GOOD * (row.due_us == NEVER_US), row.first_failed_us, stuck_us, NEVER_US
 
 
 class _Cached(NamedTuple):

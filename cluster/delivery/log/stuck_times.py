@@ -20,18 +20,23 @@ _FAILURES = 3
 _POLICY_US = 60_000_000
 #: A record is stuck once its handler has postponed it both this often and for longer than this.
 _POSTPONEMENTS, _POSTPONED_US = 10, 3_600_000_000
+#: This is the only error whose text matters to the rules.
+TELLING_ERROR = held_marks.HELD_MARK.encode()
 
 
 def stuck_from(row: RetryHead | RetryRow, *, has_limit: bool) -> int:
-    """Return from when a record is stuck while no member has begun it again; ``held_mark_from`` adds a rule.
+    """Return from when a record is stuck while no member has begun it again.
 
     Args:
+        row: it must be whole if its errors contain ``TELLING_ERROR``.
         has_limit: the group's retry policy limits the attempts.
     """
     failing_from = keeps_failing_from(row, has_limit=has_limit)
+    if row.is_postponed:
+        return min(failing_from, held_mark_from(row)) if isinstance(row, RetryRow) else failing_from
     # A record that was lost with a member but has never failed is a suspect. It does not count as stuck,
     # because the group's diagnosis reports suspects separately.
-    if row.is_postponed or (row.losses and not row.attempts):
+    if row.losses and not row.attempts:
         return failing_from
     return min(failing_from, row.first_failed_us + (_POLICY_US if has_limit else _GRACE_US))
 

@@ -10,6 +10,7 @@ import asyncio
 from contextlib import suppress
 
 from holdfast.cluster.names import check_name
+from holdfast.cluster.state.backlog_limits import from_stored
 from holdfast.cluster.state.results import topic_message
 from holdfast.common.feature_levels import PARTIAL_UPDATES
 from holdfast.errors import FailedPreconditionError, OverloadedError, PermissionDeniedError, UnknownTopicError
@@ -20,6 +21,7 @@ from holdfast.rpc.node.events import PublishHandled
 from holdfast.rpc.overload.backlog_view import describe_backlogs
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
+from holdfast.rpc.services.groups.lag_rows import read_with_lags
 from holdfast.storage import partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
@@ -100,9 +102,13 @@ class TopicsService(Service):
             topic = _describe(reader, row)
         if row.backlog and not request.to_publish:
             now_us = self._bridge.stamp_us()
-            topic.backlogs.extend(
-                await self._node.loading.look_up(lambda reader: list(describe_backlogs(reader, row, now_us)))
-            )
+
+            def read() -> list[topics_pb2.GroupBacklog]:
+                with self._store.read() as reader:
+                    return list(describe_backlogs(reader, row, now_us))
+
+            names = [it.group for it in from_stored(row.backlog)]
+            topic.backlogs.extend(await read_with_lags(self._node, read, lambda _: names, timeout))
         return topic
 
     @call("Topics/ListTopics", Free.SERVICE)

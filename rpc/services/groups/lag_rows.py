@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from itertools import islice
+from itertools import chain, islice
 from typing import TypeVar
 
-from holdfast.cluster.delivery.log.lag import Key, lags_in_steps
+from holdfast.cluster.delivery.log.lag import Key
+from holdfast.cluster.delivery.log.lag_walk import LagWalk
 from holdfast.errors import UnknownGroupError
 from holdfast.rpc.runtime.node import Node
 from holdfast.storage import retries
@@ -44,11 +46,11 @@ async def read_with_lags(
     """
 
     def load(names: list[str]) -> None:
-        left = partitions
-        for name in names:
-            for step in lags_in_steps(node.store, name, after if name == names[0] else None):
-                if (left := left - len(step.lags)) <= 0:
-                    return
+        with LagWalk(node.store) as walk:
+            lags = chain.from_iterable(
+                walk.group(name, None if at else after) for at, name in enumerate(names)
+            )
+            deque(islice(lags, partitions), maxlen=0)
 
     with node.store.read() as reader:
         has_few_retries = retries.count(reader) <= _LOOP_ROWS

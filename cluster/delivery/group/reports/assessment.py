@@ -153,7 +153,9 @@ def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, n
     on_time, behind_calls = set(running), set[int]()
     if partition is not None and isinstance(partition.flow, KeyedFlow):
         queues = partition.flow.key_queues
-        on_time.update(_behind_waiting(found, queues))
+        # Only records that the leader has read can be queued, and a walk through all queues takes long.
+        if lag.failed.postponed and _oldest_except(lags, found, on_time) < partition.flow.cursor:
+            on_time.update(_behind_waiting(found, queues))
         busy = {it.queue_id for it in leases if it.queue_id and it.first in running}
         behind_calls.update(it.first for it in leases if it.queue_id in busy)
         for queue_id in busy:
@@ -171,21 +173,29 @@ def assess(lags: LagReader, lag: FlowLag, group: LiveGroup | None, now: float, n
 def _behind_waiting(found: Assessment, queues: KeyQueues) -> set[int]:
     """Return the records that are queued behind a waiting record of their key."""
     behind: set[int] = set()
-    if found.lag.failed.postponed:
-        for queue_id in [at for at, queue in queues.queues.copy().items() if queue and len(queue) > 1]:
-            if (first := queues.waiting.get(queue_id)) is not None and found.has_status(first, WAITING):
-                behind.update(queues.queues.get(queue_id) or ())
+    for queue_id in [at for at, queue in queues.queues.copy().items() if queue and len(queue) > 1]:
+        if (first := queues.waiting.get(queue_id)) is not None and found.has_status(first, WAITING):
+            behind.update(queues.queues.get(queue_id) or ())
     return behind
 
 
 def _age_except(lags: LagReader, found: Assessment, skipped: set[int]) -> float:
     """Return the age of the oldest unsettled record that is neither waiting nor skipped, or 0."""
-    lag, now_us = found.lag, found.now_us
+    lag, oldest_us = found.lag, found.lag.oldest_append_us
+    if skipped or lag.failed.postponed:
+        if (oldest := _oldest_except(lags, found, skipped)) == lag.end:
+            return 0.0
+        oldest_us = lags.append_time(lag, oldest)
+    return (max(found.now_us, lag.last_append_us) - oldest_us) / 1e6
+
+
+def _oldest_except(lags: LagReader, found: Assessment, skipped: set[int]) -> int:
+    """Return the first unsettled offset that is neither waiting nor skipped, or the partition's end."""
+    lag, postponed = found.lag, found.lag.failed.postponed_offsets
     # A postponed record waits unless it is late or begun, so the walk leaves out all postponed ones at once.
-    sources = lags.unsettled(lag, lag.failed.postponed_offsets.chunks), lag.failed.late(now_us)
-    begun = sorted(filter(lag.failed.postponed_offsets.__contains__, found.begun))
-    oldest = next((it for it in heapq.merge(*sources, begun) if it not in skipped), None)
-    return 0.0 if oldest is None else (max(now_us, lag.last_append_us) - lags.append_time(lag, oldest)) / 1e6
+    sources = lags.unsettled(lag, postponed.chunks), lag.failed.late(found.now_us)
+    begun = sorted(filter(postponed.__contains__, found.begun))
+    return next((it for it in heapq.merge(*sources, begun) if it not in skipped), lag.end)
 
 
 def _keeps_failing(row: RetryRow, lag: FlowLag, now_us: int, held: float) -> bool:
