@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
@@ -181,9 +181,11 @@ def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
     outboxes = sorted({(each.table, each.database, each.topic): each for each in reports}.items())
     unread = [it for each in answers for it in each.readings if it.name == "relay_missing"]
     relays = {(it.subject, it.database): it.value for it in sorted(unread, key=lambda it: -it.value)}
+    ordered = tuple(elections[term] for term in sorted(elections))
+    doubts = _doubts(answers, ordered)
     return Activity(
-        _merge_histories(sample for answer in answers for sample in answer.samples),
-        tuple(elections[term] for term in sorted(elections)),
+        _merge_histories({answer.node_id: answer.samples for answer in answers}, doubts),
+        ordered,
         tuple((it.node_id, moment(it.certificate_expires_us)) for it in answers if it.certificate_expires_us),
         set_aside=tuple((it.table, it.topic, it.rows) for _, it in outboxes if it.rows),
         unpublished=tuple((it.table, it.topic, it.age_seconds) for _, it in outboxes if it.age_seconds),
@@ -198,29 +200,63 @@ def merge_activity(answers: Sequence[pb.GetActivityResponse]) -> Activity:
             (it.reason, it.topic, it.identity, it.count) for each in answers for it in each.refused_publishes
         ),
         limits=tuple((it.name, it.used, it.maximum, it.remedy) for each in answers for it in each.limits),
-        group_samples=_merge_histories(sample for answer in answers for sample in answer.group_samples),
+        group_samples=_merge_histories({answer.node_id: answer.group_samples for answer in answers}, doubts),
     )
 
 
-def _merge_histories(samples: Iterable[pb.ActivitySample]) -> tuple[ActivitySample, ...]:
-    periods: dict[int, list[pb.ActivitySample]] = {}
-    for sample in samples:
-        periods.setdefault(sample.time_us // _PERIOD_US, []).append(sample)
-    return tuple(_merge_samples(period, periods[period]) for period in sorted(periods))
+#: This ranks a broker's sample of a period. The sample with the lowest rank is the most reliable.
+_Doubts = Callable[[str, int], tuple[bool, ...]]
 
 
-def _merge_samples(period: int, samples: list[pb.ActivitySample]) -> ActivitySample:
-    led = [sample for sample in samples if sample.HasField("commit_median_seconds")]
-    # The leader's sample is preferred, because a follower that catches up counts too many records.
-    best = led[0] if led else min(samples, key=lambda it: (it.appended_per_second, it.settled_per_second))
+def _doubts(answers: Sequence[pb.GetActivityResponse], elections: Sequence[Election]) -> _Doubts:
+    """Prefer the leader of a period, and then the brokers that have not restarted.
+
+    A follower that catches up reports a lag from the past, and counts too many records.
+    """
+    periods = {it.node_id: [each.time_us // _PERIOD_US for each in it.samples] for it in answers}
+    first = min((each[0] for each in periods.values() if each), default=0)
+    # Brokers sample at different moments, so histories of the same length may begin one period apart.
+    restarted = {node_id for node_id, each in periods.items() if each and each[0] > first + 1}
+    committed = {
+        (it.node_id, each.time_us // _PERIOD_US)
+        for it in answers
+        for each in it.samples
+        if each.HasField("commit_median_seconds")
+    }
+
+    def doubts(node_id: str, period: int) -> tuple[bool, ...]:
+        begin = moment(period * _PERIOD_US)
+        leader_id = next((it.leader_id for it in reversed(elections) if it.time <= begin), None)
+        return (node_id, period) not in committed, node_id != leader_id, node_id in restarted
+
+    return doubts
+
+
+def _merge_histories(
+    histories: Mapping[str, Iterable[pb.ActivitySample]], doubts: _Doubts
+) -> tuple[ActivitySample, ...]:
+    periods: dict[int, list[tuple[str, pb.ActivitySample]]] = {}
+    for node_id, samples in histories.items():
+        for sample in samples:
+            periods.setdefault(sample.time_us // _PERIOD_US, []).append((node_id, sample))
+    return tuple(_merge_samples(period, periods[period], doubts) for period in sorted(periods))
+
+
+def _merge_samples(
+    period: int, samples: list[tuple[str, pb.ActivitySample]], doubts: _Doubts
+) -> ActivitySample:
+    _, best = min(
+        samples, key=lambda it: (doubts(it[0], period), it[1].appended_per_second, it[1].settled_per_second)
+    )
+    has_commits = best.HasField("commit_median_seconds")
     return ActivitySample(
         moment(period * _PERIOD_US),
         best.appended_per_second,
         best.settled_per_second,
-        best.commit_median_seconds if led else None,
-        best.commit_p99_seconds if led else None,
+        best.commit_median_seconds if has_commits else None,
+        best.commit_p99_seconds if has_commits else None,
         best.lag,
-        max(sample.data_bytes for sample in samples),
+        max(sample.data_bytes for _, sample in samples),
     )
 
 
