@@ -337,6 +337,18 @@ groups:
           description: 'To see what its records wait for, and whether more workers would help, run: holdfast group describe {{ $labels.group }}'
           runbook_url: docs/operate/on-call.md#holdfastgrouplate
 
+      # The alerts above cannot see a partition that has no series. A short peak of load is no reason to act.
+      - alert: HoldfastLagLeftOut
+        expr: >-
+          max by (namespace) (holdfast_metrics_left_out{kind="lagging_partitions"}) > 0
+          or max by (namespace) (holdfast:held_alerts{alertname="HoldfastLagLeftOut"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The metrics leave out {{ or $value "some" }} of the partitions that have a lag'
+          description: 'Sums of the lag metrics are too low, and the alerts may miss a group. To see every partition, run: holdfast group lag'
+          runbook_url: docs/operate/on-call.md#holdfastlagleftout
+
       # A paused group raises no alert about lag or stuck keys, so this alert finds a forgotten pause.
       - alert: HoldfastGroupPaused
         expr: >-

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
-from itertools import islice
 from typing import NamedTuple, TypeVar
 
 from holdfast import (
@@ -44,17 +43,26 @@ from holdfast.operations.readings import of_readings
 from holdfast.operations.refused_publishes import of_refused_publishes
 from holdfast.operations.replicas import compare_replicas, of_digests, of_states
 from holdfast.operations.saturation import is_leader_silent, of_saturation
+from holdfast.operations.shortening import shortened
 from holdfast.operations.sites import of_sites
 from holdfast.operations.stops import with_stops
 from holdfast.text.diagnoses import BEHIND_SECONDS, keeps_crashing, outage_in_words
+from holdfast.text.rounding import duration
 from holdfast.text.shell import command
+from holdfast.text.sizes import counted
 
 _T = TypeVar("_T")
 
 _AT_ONCE = 8
 _DIAGNOSES_SECONDS = _DIGESTS_SECONDS = 2
-#: At least this many groups are examined, because the groups that are furthest behind may be healthy.
-_EXAMINED = 100
+#: The figures of this many groups are read. It is the most that a broker puts into one summary.
+_SUMMARIZED = 1_000
+#: At most this many groups get a diagnosis.
+_EXAMINED = 150
+#: These kinds of findings need a diagnosis.
+_OF_DIAGNOSES = ("stuck", "outage", "hanging", "suspects", "stopped")
+#: The age of figures is stated from this age on.
+_OLD_FIGURES = timedelta(seconds=10)
 #: A record counts as stuck only after this time, unless it has failed three times or is parked.
 _STUCK_AFTER = timedelta(seconds=30)
 #: A group whose records wait for less than this time keeps up, and is not worth a diagnosis.
@@ -81,13 +89,15 @@ class Checkup:
     uncompared: str = ""
     #: This advice needs no person now.
     notes: Sequence[Finding] = ()
+    #: These sentences say where the findings rest on old or partial figures.
+    caveats: Sequence[str] = ()
 
 
 async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: float | None = None) -> Checkup:
     """Find what needs a person. Without a leader, use what the remaining brokers know.
 
     Args:
-        limit: how many groups, topics or routes to examine for each kind of finding, the worst first.
+        limit: how many findings of each kind to list, the worst first.
         whole: compare the brokers' digests too, and report if the caller may see only a part of the cluster.
         timeout: for each call.
 
@@ -97,8 +107,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     checks, now = _Checks(bus, timeout), bus.clock.now()
     (health, activity, is_silent), behind, failing = await asyncio.gather(
         checks.brokers(),
-        checks.attempt(bus.summary(limit=max(2 * limit, _EXAMINED), timeout=timeout)),
-        checks.attempt(bus.summary(failures_only=True, limit=limit, timeout=timeout)),
+        checks.attempt(bus.summary(limit=_SUMMARIZED, timeout=timeout)),
+        checks.attempt(bus.summary(failures_only=True, limit=_SUMMARIZED, timeout=timeout)),
     )
     if isinstance(health, HoldfastError):
         raise health
@@ -108,7 +118,9 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     tokens: list[TokenInfo] = []
     archive: list[Finding] = []
     unseen: list[Finding] = []
+    suspected: list[str] = []
     diagnoses: dict[str, GroupDiagnosis] = {}
+    troubled = _troubled(failing, behind)
     if health.leader_id is None:
         checks.failures.append("Stuck records, routes and tokens cannot be checked without a leader.")
     elif is_silent:
@@ -116,11 +128,11 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
             0, "Stuck records, routes and tokens cannot be checked until the leader answers."
         )
     else:
-        diagnoses = await checks.diagnoses(_troubled(failing, behind))
+        diagnoses = await checks.diagnoses(troubled[:_EXAMINED])
         # Brokers before release 0.8 do not count stuck records, so all their groups are examined.
         suspected = [name for name, it in diagnoses.items() if it.stuck or it.overdue_seconds is None]
         stuck, routes, replays, tokens, archive = await asyncio.gather(
-            checks.stuck({name: diagnoses[name].stuck for name in suspected[: 2 * limit]}, now),
+            checks.stuck({name: diagnoses[name].stuck for name in suspected[:limit]}, now),
             checks.listed(bus.routes(timeout=timeout)),
             checks.listed(checks.replays(health.info.level)),
             checks.listed(checks.tokens()),
@@ -139,42 +151,47 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     found = [*findings.of_cluster(health, activity, expiry, now, is_leader_silent=is_silent)]
     differences, uncompared = await checks.digests(health) if whole else ([], "")
     found += [*of_states(health), *differences, *findings.of_replication(health)]
-    found += islice(findings.of_last_tokens(tokens, expiry, now), limit)
+    found += findings.of_last_tokens(tokens, expiry, now)
     found += of_space(health, activity, space)
     found += [
         *of_saturation(health, activity, is_silent=is_silent),
         *of_disk_speed(health, activity, now),
         *of_slow_leader(health),
         *of_slow_followers(health),
-        *islice(filter(None, map(_outage, diagnoses.values())), 2 * limit),
+        *filter(None, map(_outage, diagnoses.values())),
         *unhinted,
         *sparse,
         *of_sites(health),
         *findings.of_copies(health),
-        *archive[:limit],
-        *islice(of_long_pauses(pauses, now), limit),
+        *archive,
+        *of_long_pauses(pauses, now),
     ]
     if isinstance(behind, Summary) and isinstance(failing, Summary):
-        found += islice(findings.of_retention(failing), limit)
+        found += findings.of_retention(failing)
         counts = {name: it.stuck for name, it in diagnoses.items()}
         crashing = {name for name, it in diagnoses.items() if keeps_crashing(it)}
-        found += findings.of_groups(behind, failing, stuck, on_time, now, limit, counts, pauses, crashing)
-    found += [*findings.of_routes(routes, now, limit), *findings.of_vacuum(health), *unseen]
-    found += [*islice(findings.of_replays(replays, pauses, now), limit), *of_readings(activity, limit)]
-    found += [*of_outboxes(activity, limit), *findings.of_totals(activity)]
+        found += findings.of_groups(behind, failing, stuck, on_time, now, counts, pauses, crashing)
+    found += [*findings.of_routes(routes, now), *findings.of_vacuum(health), *unseen]
+    found += [*findings.of_replays(replays, pauses, now), *of_readings(activity)]
+    found += [*of_outboxes(activity), *findings.of_totals(activity)]
     found += of_refused_publishes(activity)
-    found += islice(findings.of_dropped_topics(groups), limit)
-    found += islice(findings.of_both_ends(routes, groups), limit)
+    found += findings.of_dropped_topics(groups)
+    found += findings.of_both_ends(routes, groups)
     topics = await checks.listed(bus.topics(timeout=timeout)) if needs_topics(routes) else []
-    found += islice(of_doubled(routes, [topic.name for topic in topics]), limit)
-    found = with_stops(found, diagnoses, groups, 2 * limit)
+    found += of_doubled(routes, [topic.name for topic in topics])
+    found = with_stops(found, diagnoses, groups)
     if checks.failures:
         found.append(Finding("unchecked", "warn", "Not everything could be checked", checks.failures[0]))
     found.sort(key=lambda finding: finding.level != "bad")
+    unread = _unread(behind)
+    unexamined = max(0, len(troubled) - _EXAMINED) if has_leader else 0
+    unlisted = {"stuck": sum(bool(diagnoses[name].stuck) for name in suspected[limit:])}
+    found = list(shortened(found, limit, unlisted, _partial_kinds(unread, unexamined)))
+    caveats = list(_caveats(behind, unread, unexamined, now))
     at_risk = findings.groups_at_risk(failing) if isinstance(failing, Summary) else frozenset()
     recent = tuple((name, since) for name, since in pauses.items() if now - since <= LONG_PAUSE)
     return Checkup(
-        found, health, activity, behind, space, expiry, on_time, at_risk, recent, uncompared, notes
+        found, health, activity, behind, space, expiry, on_time, at_risk, recent, uncompared, notes, caveats
     )
 
 
@@ -324,10 +341,34 @@ def _outage(found: GroupDiagnosis) -> Finding | None:
     return Finding("outage", "warn", title, advice, ("groups", group), look, quotes)
 
 
-def _troubled(*summaries: Summary | HoldfastError) -> list[str]:
-    """Return the groups that may have a stuck record."""
-    groups = (it for summary in summaries if isinstance(summary, Summary) for it in summary.groups)
-    return list({it.name: None for it in groups if _has_waited(it, _STUCK_AFTER)})
+def _troubled(failing: Summary | HoldfastError, behind: Summary | HoldfastError) -> list[str]:
+    """Return the groups that may have a stuck record. Many groups of one kind do not push out the other."""
+    failed = [it.name for it in failing.groups] if isinstance(failing, Summary) else []
+    groups = behind.groups if isinstance(behind, Summary) else ()
+    waiting = [it.name for it in groups if not it.retrying and _has_waited(it, _STUCK_AFTER)]
+    return list(dict.fromkeys((*failed[: _EXAMINED // 2], *waiting[: _EXAMINED // 2], *failed, *waiting)))
+
+
+def _unread(behind: Summary | HoldfastError) -> int:
+    """Count the groups beyond the summary's page, if they may need a person. The oldest lag comes first."""
+    if isinstance(behind, Summary) and behind.groups and behind.groups[-1].lag:
+        return behind.group_count - len(behind.groups)
+    return 0
+
+
+def _partial_kinds(unread: int, unexamined: int) -> set[str]:
+    """Return the kinds of findings that the groups which were passed over may have too."""
+    kinds = set(_OF_DIAGNOSES) if unread or unexamined else set()
+    return kinds | {"group_behind", "near_pause", "retention_risk"} if unread else kinds
+
+
+def _caveats(behind: Summary | HoldfastError, unread: int, unexamined: int, now: datetime) -> Iterator[str]:
+    if isinstance(behind, Summary) and (age := now - behind.as_of) >= _OLD_FIGURES:
+        yield f"the figures of groups and topics were counted {duration(age.total_seconds())} ago"
+    if unexamined:
+        yield f"{counted(unexamined, 'more group')} with failed or old records got no diagnosis"
+    if unread:
+        yield f"only the {_SUMMARIZED:,} groups with the oldest lag were checked, and {unread:,} were not"
 
 
 def _has_waited(group: GroupSummary, time: timedelta) -> bool:

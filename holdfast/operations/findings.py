@@ -274,7 +274,6 @@ def of_groups(
     stuck: dict[str, list[StuckRecord]],
     on_time: frozenset[str],
     now: datetime,
-    limit: int,
     stuck_counts: dict[str, int],
     paused: Collection[str],
     crashing: Collection[str] = (),
@@ -326,8 +325,8 @@ def of_groups(
         yield Finding("filter_fails", "warn", title, f"{failures}.", ("groups", name), look, (failures,))
     explained = {*stuck, *on_time, *paused, *groups_at_risk(failing)}
     late = [it for it in behind.groups if it.lag_seconds >= BEHIND_SECONDS and it.name not in explained]
-    # Groups without members come first, so that `limit` does not cut them off in favour of mere backlogs.
-    for group in sorted(late, key=lambda it: bool(it.members))[:limit]:
+    # Groups without members come first, so that mere backlogs do not push them off a short list.
+    for group in sorted(late, key=lambda it: bool(it.members)):
         advice = (
             "See what its records wait for."
             if group.members or group.name in crashing
@@ -342,7 +341,7 @@ def of_groups(
             ("groups", group.name),
             command("group describe", group.name),
         )
-    for topic in failing.topics[:limit]:
+    for topic in failing.topics:
         if topic.dead_letters:
             yield Finding(
                 "dead_letters",
@@ -363,14 +362,14 @@ def _among_stuck(listed: Sequence[StuckRecord], count: int) -> str:
     return f"one of {count:,} stuck records{with_keys}"
 
 
-def of_routes(routes: Sequence[RouteInfo], now: datetime, limit: int) -> Iterator[Finding]:
+def of_routes(routes: Sequence[RouteInfo], now: datetime) -> Iterator[Finding]:
     """Yield the findings about routes that wait or fail."""
-    for route in [route for route in routes if route.state == "waiting"][:limit]:
+    for route in [route for route in routes if route.state == "waiting"]:
         title, advice = f"Route {route.name} is waiting", f"Remove the cause: {route.reason}"
         yield Finding(
             "route_waits", "warn", title, advice, ("routing",), command("route describe", route.name)
         )
-    for route in [route for route in routes if _is_failing(route, now)][:limit]:
+    for route in [route for route in routes if _is_failing(route, now)]:
         advice = Failures(route.errors, route.last_error).in_words("The route") + "."
         advice += f" To get these records, {way_to_failed_records(route)}."
         yield Finding(

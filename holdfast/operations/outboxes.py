@@ -16,14 +16,14 @@ from holdfast.text.sizes import counted
 _MISSING_SECONDS = 300
 
 
-def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
+def of_outboxes(activity: Activity) -> Iterator[Finding]:
     """Yield the findings about committed events that no relay publishes."""
-    for table, database, seconds in _missing_relays(activity)[:limit]:
+    for table, database, seconds in _missing_relays(activity):
         title = f"No relay has read outbox {_name(table, database)} for {duration(seconds)}"
         advice = "Start the relay. If it runs, its log says why it cannot read the database."
         yield Finding("relay_missing", "warn", title, advice)
     late = [each for each in activity.outboxes if each[-1] >= BEHIND_SECONDS]
-    for table, database, topic, rows, age in sorted(late, key=lambda each: -each[-1])[:limit]:
+    for table, database, topic, rows, age in sorted(late, key=lambda each: -each[-1]):
         title = f"A row of outbox {_name(table, database)} has waited {duration(age)} for "
         advice = "The relay's log has the cause. Check that the topic exists and has an idempotency_ttl."
         subject, look = f"topic {topic!r}", command("topic describe", topic)
@@ -35,7 +35,7 @@ def of_outboxes(activity: Activity, limit: int) -> Iterator[Finding]:
                 "Rows of this topic are set aside. In strict order, the later rows of their keys wait too."
             )
         yield Finding("outbox_late", "warn", title + subject, advice, ("topics",), look)
-    for table, database, topic, rows, _ in [each for each in activity.outboxes if each[3]][:limit]:
+    for table, database, topic, rows, _ in [each for each in activity.outboxes if each[3]]:
         title = f"Outbox {_name(table, database)} has set aside {counted(rows, 'row')} for topic {topic!r}"
         advice = (
             "The table's column `failed` has the cause. Fix it, call database.resend(db) and commit, or "

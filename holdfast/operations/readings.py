@@ -87,6 +87,13 @@ RULES = {
         "The leader's log has the cause. Free space, or let a group at its backlog limit catch up.",
         "topic describe {}",
     ),
+    "lag_left_out": _Rule(
+        bool,
+        "The metrics leave out at least {value:,.0f} of the partitions that have a lag",
+        "Sums of the lag metrics are too low, and the alerts may miss a group. Let the groups that are "
+        "behind catch up, or delete those that nobody needs.",
+        "group lag",
+    ),
     "failed_attempts": _Rule(
         lambda share: share > 0.2,
         # The brokers divide by all deliveries, and pad a small sample, so the true share can be higher.
@@ -110,14 +117,14 @@ RULES = {
 }
 
 
-def of_readings(activity: Activity, limit: int) -> Iterator[Finding]:
-    """Yield up to ``limit`` findings for each kind of reading."""
+def of_readings(activity: Activity) -> Iterator[Finding]:
+    """Yield a finding for each reading that needs a person."""
     values: dict[str, dict[str, list[float]]] = {}
     for node_id, name, subject, value in activity.readings:
         values.setdefault(name, {}).setdefault(subject or node_id, []).append(value)
     for kind, rule in RULES.items():
         merged = {subject: rule.merge(each) for subject, each in sorted(values.get(kind, {}).items())}
-        for subject, value in [each for each in merged.items() if rule.applies(each[1])][:limit]:
+        for subject, value in [each for each in merged.items() if rule.applies(each[1])]:
             words = rule.words.removesuffix("{}")
             step = words and (command(words) if words == rule.words else command(words, subject))
             title = rule.title.format(subject=subject, value=value, time=duration(abs(value)))

@@ -11,9 +11,9 @@ from holdfast.text.stops import needs_look, stop_in_words
 
 
 def with_stops(
-    found: Iterable[Finding], diagnoses: Mapping[str, GroupDiagnosis], groups: Sequence[GroupInfo], limit: int
+    found: Iterable[Finding], diagnoses: Mapping[str, GroupDiagnosis], groups: Sequence[GroupInfo]
 ) -> list[Finding]:
-    """Add a finding for each reason for which partitions have stopped, for up to ``limit`` groups.
+    """Add a finding for each reason for which partitions have stopped.
 
     Such a finding replaces the warning that a partition of the group is filling. A parked record that stops
     its partition is one trouble, so the finding about that stuck record gets the stop's words.
@@ -21,7 +21,7 @@ def with_stops(
     result = list(found)
     with_tenants = {it.name for it in groups if it.definition and it.definition.fair_by}
     stopped = [it for it in diagnoses.values() if any(map(needs_look, it.stops))]
-    for diagnosis in stopped[:limit]:
+    for diagnosis in stopped:
         name, page = diagnosis.group, ("groups", diagnosis.group)
         result = [it for it in result if (it.kind, it.page) != ("near_pause", page)]
         stuck = next((at for at, it in enumerate(result) if (it.kind, it.page) == ("stuck", page)), None)

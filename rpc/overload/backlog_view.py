@@ -2,35 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from holdfast.cluster.delivery.log.backlog import Backlog, read_backlogs
-from holdfast.cluster.state import backlog_limits
 from holdfast.storage import topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import topics_pb2
 
-#: ``limiting_backlogs`` reads at most this many partitions, because it blocks the broker while it reads.
-_MAX_PARTITIONS = 4_000
-
 
 def limiting_backlogs(reader: Reader, now_us: int) -> Iterator[tuple[str, topics_pb2.GroupBacklog]]:
-    """Yield the topic and the use of each backlog limit whose group has members."""
-    left = _MAX_PARTITIONS
+    """Yield the topic and the use of each backlog limit whose group has members. Threads call this."""
     for topic in topics.scan(reader):
-        if not topic.backlog:
-            continue
-        left -= topic.partitions * len(backlog_limits.from_stored(topic.backlog))
-        if left < 0:
-            return
-        for each in describe_backlogs(reader, topic, now_us):
-            if each.state == topics_pb2.BACKLOG_STATE_LIMITS:
+        if topic.backlog:
+            for each in limiting(read_backlogs(reader, topic), now_us):
                 yield topic.name, each
 
 
+def limiting(backlogs: Iterable[Backlog], now_us: int) -> Iterator[topics_pb2.GroupBacklog]:
+    """Yield the use of those limits that can refuse a publish."""
+    return (_describe(it, now_us) for it in backlogs if _state(it) == topics_pb2.BACKLOG_STATE_LIMITS)
+
+
 def describe_backlogs(reader: Reader, topic: TopicRow, now_us: int) -> Iterator[topics_pb2.GroupBacklog]:
-    """Yield how much of each limit of a topic is used.
+    """Return how much of each limit of a topic is used.
 
     Args:
         now_us: the time along the log.
@@ -38,15 +33,18 @@ def describe_backlogs(reader: Reader, topic: TopicRow, now_us: int) -> Iterator[
     Raises:
         DamagedRowError: a row that is needed is damaged.
     """
-    for each in read_backlogs(reader, topic):
-        lag_ms = max(0, max(now_us, each.newest_us) - each.oldest_us) // 1_000 if each.oldest_us else 0
-        yield topics_pb2.GroupBacklog(
-            group=each.limit.group,
-            state=_state(each),
-            records=each.records,
-            lag_ms=lag_ms,
-            used=each.limit.used(each.records, lag_ms),
-        )
+    return (_describe(each, now_us) for each in read_backlogs(reader, topic))
+
+
+def _describe(backlog: Backlog, now_us: int) -> topics_pb2.GroupBacklog:
+    lag_ms = max(0, max(now_us, backlog.newest_us) - backlog.oldest_us) // 1_000 if backlog.oldest_us else 0
+    return topics_pb2.GroupBacklog(
+        group=backlog.limit.group,
+        state=_state(backlog),
+        records=backlog.records,
+        lag_ms=lag_ms,
+        used=backlog.limit.used(backlog.records, lag_ms),
+    )
 
 
 def _state(backlog: Backlog) -> topics_pb2.BacklogState:

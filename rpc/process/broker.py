@@ -35,6 +35,7 @@ from holdfast.rpc.access.guard import Guard
 from holdfast.rpc.access.identify import Identifier
 from holdfast.rpc.access.open_calls import OpenCalls
 from holdfast.rpc.access.openid import Issuer, check_issuer
+from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.token_expiry import ExpiringTokens
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.features.archive.engine import Archive
@@ -491,6 +492,11 @@ class Broker:
         for identity, seconds in self._certified.in_use() if self._certified else ():
             if services.node.policy.shows_identity(identity):
                 yield "client_certificate", identity, seconds
+        is_leader = services.node.bridge.progress.role is Role.LEADER
+        if is_leader and self._telemetry is not None and services.node.policy.may(Need("view", "group", "*")):
+            from holdfast.rpc.telemetry.lag_gauges import MAX_SERIES  # noqa: PLC0415
+
+            yield "lag_left_out", "", max(0, services[ActivityService].lagging_partitions - MAX_SERIES)
 
     def _complete_gauges(
         self, services: NodeServices, tokens: ExpiringTokens, waits: Waits, gauges: BrokerGauges

@@ -89,6 +89,7 @@ class GroupsMoment:
         left_out: the number of groups that are not among ``members``.
         dead_left_out: the number of dead-letter topics that are not among ``dead``.
         pauses: each paused group, with the seconds since its pause.
+        lagging_left_out: the number of partitions with a lag that are not among ``lags``.
     """
 
     lags: tuple[GroupLag, ...] = ()
@@ -98,6 +99,7 @@ class GroupsMoment:
     left_out: int = 0
     dead_left_out: int = 0
     pauses: tuple[tuple[str, float], ...] = ()
+    lagging_left_out: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,6 +241,7 @@ def _left_out(now: BrokerGauges) -> Collection[Row]:
         (("groups",), groups.left_out),
         (("topics",), now.topics.left_out),
         (("dead_letter_topics",), groups.dead_left_out),
+        (("lagging_partitions",), groups.lagging_left_out),
     )
 
 
@@ -759,7 +762,8 @@ GAUGES = (
     Gauge(
         "holdfast.metrics.left_out",
         "{name}",
-        "Groups, topics and dead-letter topics that have no series because there are too many",
+        "Groups, topics, dead-letter topics and lagging partitions that have no series because there are "
+        "too many",
         ("kind",),
         _left_out,
     ),

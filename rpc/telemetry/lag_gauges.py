@@ -4,39 +4,46 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from itertools import chain, islice
 
 from holdfast.cluster.delivery.group.live_group import LiveGroup
-from holdfast.cluster.delivery.group.reports.assessment import Assessment, assess
+from holdfast.cluster.delivery.group.reports.assessment import assess
 from holdfast.cluster.delivery.group.send.workload import Workload
-from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
+from holdfast.cluster.delivery.log.lag import FlowLag, Key, LagReader
+from holdfast.cluster.delivery.log.lag_walk import LagWalk
 from holdfast.cluster.names import is_hidden
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
 from holdfast.cluster.state.group_view import stored
 from holdfast.errors import UnknownGroupError
 from holdfast.rpc.telemetry.gauges import DeadLetters, GroupLag, GroupMembers, GroupsMoment
+from holdfast.rpc.telemetry.lag_survey import MAX_EFFORT, LagSurvey
 from holdfast.storage import group_members, groups, topics
 from holdfast.storage.port import Reader, Store, Table
 
-#: These limits on the series of one metric, and on the groups and partitions read, keep a scrape short.
+#: One metric has at most this many series.
 MAX_SERIES = 1_000
-MAX_ROWS = 2_000
 #: One scrape reads at most this many definitions to find the dead-letter topics.
 _DEFINITIONS = 500
 #: Up to this many group names are read again at each scrape. A longer list is cached for ``_NAMES_S``.
 _FEW = 1_000
 _NAMES_S = 60.0
-#: At most this many dead-letter topics are shown.
+#: At most this many dead-letter topics are shown, those with dead letters first.
 _MAX_DEAD = 200
+
+#: This holds the figures that a scrape shows, by group and partition.
+_Shown = dict[str, dict[Key, GroupLag]]
 
 
 class LagGauges:
     """Reads the gauges of groups. Only one thread at a time may call it.
 
     Only the leader answers, so that a sum over nodes counts each lag once.
-    Groups with members come first, then groups with a lag. If one scrape cannot read all groups, the next
-    scrape continues where it ended, and any group with a lag is shown from then on.
+    The partitions with a lag come first, in the order of ``LagSurvey.ranked``. The other partitions follow,
+    and those of groups without a lag and without members come last. The survey may be some scrapes old, but
+    each figure that is shown is read afresh.
 
     Args:
         leads: whether this node leads now.
@@ -54,8 +61,8 @@ class LagGauges:
         *,
         live_group: Callable[[str], LiveGroup | None] = lambda _: None,
         stamp_us: Callable[[], int] | None = None,
-        max_series: int = MAX_SERIES,
-        max_rows: int = MAX_ROWS,
+        max_series: int | None = None,
+        max_effort: int = MAX_EFFORT,
     ) -> None:
         self._store = store
         self._leads = leads
@@ -63,12 +70,9 @@ class LagGauges:
         self._clock = clock
         self._workloads = workloads
         self._live_group = live_group
-        self._max_series = max_series
-        self._max_rows = max_rows
+        self._max_series = max_series or MAX_SERIES
         self._names = _Names()
-        #: These groups had a lag at the last scrape.
-        self._behind: list[str] = []
-        self._looks = _Round()
+        self._survey = LagSurvey(max_effort)
         self._definitions = _Round()
         #: This maps each group whose definition has been read to its dead-letter topic, if it has one.
         self._dead_of: dict[str, str] = {}
@@ -80,91 +84,81 @@ class LagGauges:
         """
         if not self._leads():
             return GroupsMoment()
-        with self._store.read() as reader:
-            return self._read(reader)
+        with LagWalk(self._store) as walk:
+            return self._read(walk)
 
-    def _read(self, reader: Reader) -> GroupsMoment:
-        counts, workloads = _members(reader), self._workloads()
-        names = self._names.read(reader, self._clock.monotonic())
-        lags = LagReader(reader)
-        begun = reader.count(Table.OFFSETS)
-        all_fit = len(names) + begun <= self._max_rows
-        found, complete = self._lags(reader, lags, names, counts, all_fit=all_fit)
-        # Groups with members come first, and then groups with a lag.
-        found.sort(key=lambda lag: (lag.group not in counts, lag.records == 0))
-        shown = found[: self._max_series]
-        # If the scan stopped early, estimate the total from the number of committed offsets, which is free.
-        total = len(found) if complete else max(len(found), begun)
-        others = (name for name in names if name not in counts)
-        listed = list(islice(chain(counts, others), self._max_series))
-        dead, dead_left_out = self._dead(reader, lags, names)
+    def _read(self, walk: LagWalk) -> GroupsMoment:
+        counts, workloads, survey = _members(walk.reader), self._workloads(), self._survey
+        visible = self._names.read(walk.reader, self._clock.monotonic())
+        # The group of a named replay is hidden, but has series while it has members.
+        names = sorted({*visible, *counts})
+        survey.advance(walk, names, partial(self._describe, walk))
+        shown = self._with_lag(walk)
+        listed = list(dict.fromkeys(chain(shown, counts, names)))[: self._max_series]
+        lagging_left_out = survey.behind - sum(
+            it.records > 0 for each in shown.values() for it in each.values()
+        )
+        self._add_others(walk, shown, listed)
+        lags = tuple(lag for each in shown.values() for lag in each.values())
+        # Until the survey has reached all groups, the number of committed offsets is the best estimate.
+        is_complete = all(survey.size_of(name) is not None for name in names)
+        total = survey.partitions if is_complete else max(survey.partitions, walk.reader.count(Table.OFFSETS))
+        dead, dead_left_out = self._dead(walk.reader, walk.lags, visible)
         return GroupsMoment(
-            tuple(shown),
+            lags,
             tuple(
                 GroupMembers(name, counts.get(name, 0), *workloads.get(name, Workload())) for name in listed
             ),
-            total - len(shown),
+            max(0, total - len(lags)),
             dead,
-            max(0, len(names) - len(listed)),
+            len(names) - len(listed),
             dead_left_out,
-            tuple(islice(self._pauses(lags, [*self._behind, *listed]), self._max_series)),
+            tuple(self._pauses(walk.lags, listed)),
+            lagging_left_out,
         )
+
+    def _with_lag(self, walk: LagWalk) -> _Shown:
+        """Return the present figures of the most urgent partitions that the survey has found."""
+        shown: _Shown = {}
+        for name, key, lag in islice(self._survey.ranked(), self._max_series):
+            shown.setdefault(name, {})[key] = lag
+        for name, lags in shown.items():
+            if outdated := [key for key in lags if (name, key) not in self._survey.current]:
+                found: dict[Key, GroupLag] = {}
+                with suppress(UnknownGroupError):
+                    found = {
+                        it.key: self._describe(walk, name, it) for it in walk.lags.group(name, keys=outdated)
+                    }
+                self._survey.correct(name, outdated, found)
+                for key in outdated:
+                    del lags[key]
+                lags.update(found)
+        return shown
+
+    def _add_others(self, walk: LagWalk, shown: _Shown, names: Sequence[str]) -> None:
+        """Fill the remaining series with the other partitions of these groups, in this order."""
+        room = self._max_series - sum(map(len, shown.values()))
+        for name in names:
+            lags = shown.setdefault(name, {})
+            if room and len(lags) != self._survey.size_of(name):
+                for lag in islice((it for it in walk.group(name) if it.key not in lags), room):
+                    lags[lag.key], room = self._describe(walk, name, lag), room - 1
+
+    def _describe(self, walk: LagWalk, name: str, lag: FlowLag) -> GroupLag:
+        if not lag.records:
+            return GroupLag(name, lag.topic, lag.key[1], 0)
+        now_us = self._stamp_us()
+        found = assess(walk.lags, lag, self._live_group(name), self._clock.monotonic(), now_us)
+        seconds = (max(now_us, lag.last_append_us) - lag.oldest_append_us) / 1e6
+        counts = lag.retrying, lag.parked, found.running, found.stuck
+        return GroupLag(name, lag.topic, lag.key[1], lag.records, seconds, *counts, found.overdue_seconds)
 
     def _pauses(self, lags: LagReader, names: Sequence[str]) -> Iterator[tuple[str, float]]:
         """Yield the paused groups from their rows, because a group without members is not in memory."""
         now_us = self._stamp_us()
-        for name in dict.fromkeys(names):
+        for name in names:
             if since_us := lags.paused_at_us(name):
                 yield name, max(0, now_us - since_us) / 1e6
-
-    def _lags(
-        self,
-        reader: Reader,
-        lags: LagReader,
-        names: Sequence[str],
-        counts: Mapping[str, int],
-        *,
-        all_fit: bool,
-    ) -> tuple[list[GroupLag], bool]:
-        """Return partitions of groups, and whether they are all.
-
-        Where many groups make all else slow too, few are read.
-        """
-        found: list[GroupLag] = []
-        now, now_us = self._clock.monotonic(), self._stamp_us()
-        looked, done = 0, set()
-        most = self._max_rows if all_fit else self._max_rows // 4
-
-        def look(name: str, *, behind_only: bool = False) -> None:
-            nonlocal looked
-            looked += 1
-            try:
-                for lag in lags.group(name):
-                    looked += lag.looked
-                    if lag.records or not behind_only:
-                        assessed = assess(lags, lag, self._live_group(name), now, now_us)
-                        found.append(_shown(name, lag, assessed, now_us))
-                    if looked >= most:
-                        return
-            except UnknownGroupError:
-                # The group was deleted since the last scrape, or is being deleted while it still has members.
-                pass
-            done.add(name)
-
-        for name in dict.fromkeys((*self._behind, *counts)):
-            if looked >= (most if all_fit else most * 3 // 4):
-                break
-            look(name)
-        for name in self._looks.turn(names):
-            if looked >= most:
-                break
-            if name not in done:
-                # If there are too many groups for one scrape, each scrape reads different groups. Omit those
-                # without a lag, or their series would come and go.
-                look(name, behind_only=not all_fit)
-            self._looks.after = name
-        self._behind = list(dict.fromkeys(lag.group for lag in found if lag.records))
-        return found, len(done) >= len(names)
 
     def _dead(
         self, reader: Reader, lags: LagReader, names: Sequence[str]
@@ -182,12 +176,13 @@ class LagGauges:
                 self._dead_of.pop(name, None)
             self._definitions.after = name
         wanted = dead_letter_topics(reader, self._dead_of.values())
-        found = []
-        for name in wanted[:_MAX_DEAD]:
-            there = topics.find(reader, name)
-            if there is not None:
-                found.append(DeadLetters(name, sum(lag.records for lag in lags.dead_letters(there))))
-        return tuple(found), max(0, len(wanted) - _MAX_DEAD)
+        found = [
+            DeadLetters(name, sum(lag.records for lag in lags.dead_letters(there)))
+            for name in wanted
+            if (there := topics.find(reader, name)) is not None
+        ]
+        found.sort(key=lambda it: not it.records)
+        return tuple(found[:_MAX_DEAD]), max(0, len(found) - _MAX_DEAD)
 
 
 class _Names:
@@ -224,14 +219,6 @@ class _Round:
         begin = bisect_right(names, self.after)
         yield from names[begin:]
         yield from names[:begin]
-
-
-def _shown(group: str, lag: FlowLag, assessed: Assessment, now_us: int) -> GroupLag:
-    behind = max(now_us, lag.last_append_us) - lag.oldest_append_us if lag.records else 0
-    counts = lag.retrying, lag.parked, assessed.running, assessed.stuck
-    return GroupLag(
-        group, lag.topic, lag.key[1], lag.records, behind / 1e6, *counts, assessed.overdue_seconds
-    )
 
 
 def _members(reader: Reader) -> dict[str, int]:

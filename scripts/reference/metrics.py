@@ -29,10 +29,25 @@ series disappear within about two minutes.
 To keep scrapes cheap, a broker limits the number of its time series:
 
 * At most 1,000 groups and 1,000 topics have their own series. `holdfast_metrics_left_out` counts the
-  others.
-* `holdfast_group_lag` covers at most 1,000 partitions, and `holdfast_group_lag_truncated` counts the rest.
-  Groups with members have priority, followed by groups that are behind.
-* With more than 1,000 partitions, the reported sizes of topics can be a minute out of date.
+  others. Groups with a lag come first, followed by groups with members.
+* At most 200 dead-letter topics have their own series. Those that hold dead letters come first.
+* `holdfast_group_lag` and the other gauges of a group's partitions cover at most 1,000 partitions.
+  `holdfast_group_lag_truncated` counts the rest.
+* With more than 1,000 partitions, the reported sizes of topics and uses of backlog limits can be a minute
+  out of date.
+
+If not all partitions fit, the leader chooses them in this order:
+
+1. Each group with a lag gets one partition: a stuck one if it has any, and otherwise its most overdue one.
+2. The groups with a lag take turns with their other lagging partitions.
+3. Partitions without a lag follow. Those of groups with neither a lag nor members come last.
+
+If a partition with a lag is left out, `holdfast_metrics_left_out{kind="lagging_partitions"}` counts it, the
+alert `HoldfastLagLeftOut` fires, and `holdfast doctor` warns. A sum over a group's partitions is then only a
+lower bound.
+
+Each figure of a partition is exact at the time of its scrape, however many records have failed. In a large
+cluster, [several scrapes may pass](monitoring.md#how-soon-a-new-lag-shows) before a new lag gets its series.
 """
 _CONSOLE = """
 ## The console

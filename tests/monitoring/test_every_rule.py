@@ -122,6 +122,7 @@ INCIDENTS = {
         {STUCK: lambda now: now < ELECTION, RUNNING: 2, AGE: 1, MEMBERS: 1}, WORKS, minutes=-5, until=ELECTION
     ),
     "GroupLate": Situation({OVERDUE: age, MEMBERS: 1}, WORKS),
+    "LagLeftOut": Situation({'metrics_left_out{kind="lagging_partitions"}': during(40)}),
     "GroupPaused": Situation({PAUSED: during(90_000, None)}),
     "RetentionHalfUsed, in a paused group": Situation(
         {PAUSED: 600, 'retention_used{kind="group",reader="g",topic="t"}': during(0.6, None)}

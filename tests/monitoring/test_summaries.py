@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import holdfast
-from holdfast import GroupDefinition, Retry
+from holdfast import GroupDefinition, Nack, Retry
 from holdfast.client.model.monitoring import merge_activity
 from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
 from holdfast.errors import InvalidArgumentError, LimitExceededError, UnknownGroupError
@@ -100,6 +100,18 @@ async def test_an_expensive_scan_is_not_repeated_for_every_caller(world, monkeyp
     assert (await bus.summary()).groups[0].lag == 1
 
 
+async def test_retries_do_not_make_the_figures_older(world):
+    _, bus = world
+    await bus.create_group("billing", GroupDefinition(topics=["orders"], ordering="none"))
+    await bus.create_group("mail", GroupDefinition(topics=["dead"]))
+    await bus.publish_many("orders", [b""] * 300)
+    records = await bus.receive("billing", max_records=300)
+    await bus.settle(nacks=[Nack(each.token, delay=3_600, error="ConnectionError") for each in records])
+    assert (await bus.summary()).groups[0].retrying == 300
+    await bus.publish("dead", b"x")
+    assert {it.name: it.lag for it in (await bus.summary()).groups} == {"billing": 300, "mail": 1}
+
+
 def test_histories_are_merged_by_period_and_by_term():
     def answer(node, heard_us, **sample):
         elections = [{"term": 2, "leader_id": "a", "time_us": heard_us}]
@@ -114,6 +126,24 @@ def test_histories_are_merged_by_period_and_by_term():
     [sample], [election] = merged.samples, merged.elections
     assert (sample.appended_per_second, sample.commit_median, sample.data_bytes) == (5, 0.5, 7)
     assert election.time.timestamp() == 2
+
+
+@pytest.mark.parametrize(
+    ("leader_id", "commits"),
+    [("b", {"commit_median_seconds": 0.1}), ("b", {}), ("a broker that has stopped", {})],
+)
+def test_the_plots_do_not_follow_a_broker_that_catches_up_after_a_restart(leader_id, commits):
+    def answer(node, periods, lag, rate, **more):
+        samples = [{"time_us": at * 10_000_000, "lag": lag, "settled_per_second": rate} for at in periods]
+        return monitoring_pb2.GetActivityResponse(
+            node_id=node,
+            samples=[each | more for each in samples],
+            group_samples=samples,
+            elections=[{"term": 2, "leader_id": leader_id, "time_us": 1}],
+        )
+
+    merged = merge_activity([answer("a", [5], 100, 0), answer("b", range(1, 7), 900, 5, **commits)])
+    assert {(it.lag, it.settled_per_second) for it in (*merged.samples, *merged.group_samples)} == {(900, 5)}
 
 
 def test_the_age_of_a_delivery_stays_roughly_right_in_bounded_memory():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from holdfast.cluster.delivery.group.send.workload import Workload
+from holdfast.cluster.delivery.log import lag_walk
 from holdfast.rpc.node.clock import SystemClock
 from holdfast.rpc.telemetry import lag_gauges
 from holdfast.rpc.telemetry.gauges import DeadLetters, GroupMembers, GroupsMoment
@@ -12,7 +13,7 @@ from holdfast.rpc.telemetry.lag_gauges import LagGauges
 from holdfast.storage import flow_keys, flows, group_members, groups, lineage, retries
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.group_members import MemberRow
-from holdfast.storage.retries import RetryRow, State
+from holdfast.storage.retries import NEVER_US, RetryRow, State
 from holdfast.v1 import bus_pb2, groups_pb2, topics_pb2
 from tests.support.rpc_fakes import Served, make_engine
 
@@ -80,7 +81,16 @@ async def test_a_follower_shows_nothing() -> None:
         assert gauges(served, leads=False)() == GroupsMoment()
 
 
-async def test_groups_with_members_come_first_then_those_behind() -> None:
+def fail(served: Served, group: str, partition: int, offsets: range, state: State) -> None:
+    w, due_us = served.engine.store.writer(), NEVER_US if state == State.PARKED_FOR_GOOD else 9
+    groups.commit_offset(w, group, 1, partition, 0)
+    flows.write(w, group, 1, partition, FlowRow(retrying=len(offsets)))
+    for offset in offsets:
+        retries.write(w, flow_keys.flow_key(group, 1, partition), offset, RetryRow(1, 0, state, due_us, 9))
+    served.engine.store.commit()
+
+
+async def test_groups_with_a_lag_come_first_and_idle_groups_last() -> None:
     async with Served(make_engine()) as served:
         await topic(served, "empty")
         await topic(served, "full", records=4)
@@ -91,31 +101,86 @@ async def test_groups_with_members_come_first_then_those_behind() -> None:
         groups.commit_offset(served.engine.store.writer(), "_dead/t", 1, 0, 0)
         join(served, "z", "m")
         assert shown(gauges(served)()) == [
-            ("z", "empty", 0, 0),
             ("b", "full", 0, 4),
             ("d", "full", 0, 4),
+            ("z", "empty", 0, 0),
             ("a", "empty", 0, 0),
             ("c", "empty", 0, 0),
         ]
         few = gauges(served, max_series=3)()
-        assert [lag.group for lag in few.lags] == ["z", "b", "d"]
-        assert few.truncated == 2
+        assert [lag.group for lag in few.lags] == [it.group for it in few.members] == ["b", "d", "z"]
+        assert (few.truncated, few.lagging_left_out) == (2, 0)
 
 
-async def test_a_scrape_is_bounded_and_each_finds_more_groups_that_are_behind() -> None:
-    """What was not looked at is counted, as far as it is known without a look."""
+async def test_beyond_the_cap_each_group_first_gets_its_stuck_or_most_overdue_partition() -> None:
     async with Served(make_engine()) as served:
-        await topic(served, "t", records=3)
-        w = served.engine.store.writer()
+        await topic(served, "t", partitions=4)
+        for partition in (2, 0, 1, 3):
+            request = bus_pb2.PublishRequest(topic="t", partition=partition, records=[{"value": b"x"}])
+            await served.bus.Publish(request)
+        for name in ("a", "b", "c"):
+            await put(served, name, "t")
+        fail(served, "c", 3, range(1), State.PARKED_FOR_GOOD)
+        moment = gauges(served, max_series=4)()
+    assert {(it.group, it.partition) for it in moment.lags} == {("c", 3), ("a", 2), ("b", 2), ("c", 2)}
+    assert {it.group for it in moment.members} == {"a", "b", "c"}
+    assert (moment.truncated, moment.lagging_left_out) == (8, 8)
+
+
+async def test_many_retries_hide_no_other_group_and_are_counted_exactly(monkeypatch) -> None:
+    monkeypatch.setattr(lag_walk, "_STEP_ROWS", 100)
+    async with Served(make_engine()) as served:
+        await topic(served, "t", partitions=2, records=3_000)
+        for name in ("billing", "mail"):
+            await put(served, name, "t")
+        fail(served, "billing", 0, range(2_500), State.PARKED_FOR_GOOD)
+        lags = gauges(served, max_effort=100)().lags
+    assert sorted((it.group, it.partition, it.records, it.parked, it.stuck) for it in lags) == [
+        ("billing", 0, 3_000, 2_500, 2_500),
+        ("billing", 1, 0, 0, 0),
+        ("mail", 0, 3_000, 0, 0),
+        ("mail", 1, 0, 0, 0),
+    ]
+
+
+async def test_a_bounded_scrape_finds_each_new_lag_within_one_round_and_then_keeps_it_current() -> None:
+    def commit(name, offset):
+        for partition in range(3):
+            groups.commit_offset(served.engine.store.writer(), name, 1, partition, offset)
+        served.engine.store.commit()
+
+    def lags():
+        moment = read()
+        assert len(moment.lags) + moment.truncated == 60
+        return {it.group: it.records for it in moment.lags if it.records}
+
+    async with Served(make_engine()) as served:
+        await topic(served, "t", partitions=3, records=3)
         for number in range(20):
-            groups.commit_offset(w, f"g{number:02}", 1, 0, 0 if number in (7, 15) else 3)
-        join(served, "g19", "m")
-        read = gauges(served, max_rows=36)
-        moments = [read() for _ in range(8)]
-    for moment in moments:
-        assert len(moment.lags) + moment.truncated == 20
-    assert [lag.group for lag in moments[0].lags] == ["g19"]
-    assert [lag.group for lag in moments[-1].lags] == ["g19", "g07", "g15"]
+            commit(f"g{number:02}", 0 if number < 10 else 3)
+        # A round takes 470 of effort, and a scrape may end within a group.
+        read = gauges(served, max_series=20, max_effort=120)
+        assert len(lags()) < 10
+        for name in ("g19", "g10"):
+            commit(name, 1)
+            assert [lags() for _ in range(6)][-1][name] == 2
+        assert [len(lags()) for _ in range(6)] == [12] * 6
+        for left in (1, 2, 1, 2, 1):
+            commit("g19", 3 - left)
+            assert lags()["g19"] == left
+        commit("g19", 3)
+        assert "g19" not in lags()
+
+
+async def test_dead_letter_topics_that_hold_letters_come_first(monkeypatch) -> None:
+    monkeypatch.setattr(lag_gauges, "_MAX_DEAD", 1)
+    async with Served(make_engine()) as served:
+        for number, name in enumerate(("a.dead", "b.dead"), 1):
+            await topic(served, name, records=number - 1)
+            lineage.note_dead_letters(served.engine.store.writer(), number)
+            served.engine.store.commit()
+        moment = gauges(served)()
+    assert (moment.dead, moment.dead_left_out) == ((DeadLetters("b.dead", 1),), 1)
 
 
 async def test_a_group_without_members_has_none() -> None:

@@ -50,6 +50,9 @@ def doctor(session: Session) -> Result:
     if checkup.uncompared:
         facts["digests_uncompared"] = checkup.uncompared
         notes.append(f"note: the brokers' digests were not compared: {checkup.uncompared}")
+    if checkup.caveats:
+        facts["caveats"] = list(checkup.caveats)
+        notes += [f"note: {each}" for each in checkup.caveats]
     if checkup.notes:
         facts["notes"] = [_as_dict(each) | {"level": "note"} for each in checkup.notes]
         notes += [line for each in checkup.notes for line in _describe(each, "note")]

@@ -32,6 +32,7 @@ async def overview(request: Request, bus: Bus) -> Response:
         "overview.html",
         health=found.health,
         findings=found.findings,
+        caveats=found.caveats,
         closed_pages=[("dead-letters", name) for name in unreadable],
         pauses=found.recent_pauses,
         space=found.space,

@@ -151,6 +151,11 @@ class ActivityService(Service):
             certificate_expires_us=0 if expiry is None else int(expiry().timestamp() * 1_000_000),
         )
 
+    @property
+    def lagging_partitions(self) -> int:
+        """Return how many partitions of groups had a lag at the last scan."""
+        return self._group_scan.scan.lagging
+
     def _group_samples(self, request: pb.GetActivityRequest) -> list[pb.ActivitySample]:
         if not (request.group and self._policy.may(Need(None, "group", request.group))):
             return []

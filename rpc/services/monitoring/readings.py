@@ -12,9 +12,10 @@ from holdfast.cluster.results import Role
 from holdfast.cluster.state.route_view import progress_of, scan_routes
 from holdfast.cluster.timers.planner import earliest_timers
 from holdfast.rpc.access.policy import Need
-from holdfast.rpc.overload.backlog_view import limiting_backlogs
+from holdfast.rpc.overload.backlog_view import limiting
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.services.monitoring.busy_groups import MAX_BUSY_GROUPS, BusyGroups
+from holdfast.rpc.services.monitoring.scans import Scanner, scan_backlogs
 from holdfast.storage import journal, topics
 
 Reading = tuple[str, str, float]
@@ -40,6 +41,7 @@ class Readings:
         #: comes first.
         self._notes: dict[tuple[str, str], tuple[float, float]] = {}
         self.busy_groups = BusyGroups(node.clock.monotonic())
+        self._backlog_scan = Scanner(node, scan_backlogs)
         self._missed: dict[str, int] | None = None
         self._clock_offset: float | None = None
         with node.store.read() as reader:
@@ -118,8 +120,14 @@ class Readings:
         node = self._node
         if node.bridge.progress.role is not Role.LEADER:
             return []
-        # The age of a backlog can cost a read from the disk in each partition.
-        found = await asyncio.to_thread(self._of_topics, node.bridge.stamp_us())
+        await self._backlog_scan.refresh()
+        now_us = node.bridge.stamp_us()
+        found = [
+            ("backlog_full", topic, it.used)
+            for topic, backlogs in self._backlog_scan.scan.found.items()
+            for it in limiting(backlogs, now_us)
+        ]
+        found += await asyncio.to_thread(self._of_timers, now_us)
         return [each for each in found if node.policy.may(Need(None, "topic", each[1]))]
 
     def _of_saturation(self) -> Iterator[Reading]:
@@ -149,10 +157,9 @@ class Readings:
                 if route in (self._missed or ()):
                     yield "route_missed", route, count
 
-    def _of_topics(self, now_us: int) -> list[Reading]:
+    def _of_timers(self, now_us: int) -> list[Reading]:
         with self._node.store.read() as reader:
-            found = [("backlog_full", topic, it.used) for topic, it in limiting_backlogs(reader, now_us)]
-            return found + [
+            return [
                 ("timers_overdue", topic.name, (now_us - due_us) / 1e6)
                 for topic_id, due_us in earliest_timers(reader).items()
                 if due_us < now_us and (topic := topics.read(reader, topic_id)) is not None

@@ -8,7 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
-from holdfast.cluster.delivery.log.lag import FlowLag, LagReader
+from holdfast.cluster.delivery.log.backlog import Backlog, read_backlogs
+from holdfast.cluster.delivery.log.lag import GROUP_EFFORT, FlowLag, LagReader
+from holdfast.cluster.delivery.log.lag_walk import LagWalk
 from holdfast.cluster.delivery.log.retention_use import RetentionUse, read_use
 from holdfast.cluster.names import is_hidden
 from holdfast.cluster.state.dead_letter_view import dead_letter_topics
@@ -21,7 +23,7 @@ from holdfast.rpc.services.monitoring.near_pause import near_pause
 from holdfast.rpc.services.monitoring.retention_risks import TopicReader
 from holdfast.storage import group_members, groups, partitions, topics
 from holdfast.storage.port import Reader, Store
-from holdfast.v1 import groups_pb2, log_pb2
+from holdfast.v1 import groups_pb2
 
 _T = TypeVar("_T")
 
@@ -30,6 +32,10 @@ FREE_ROWS = 200
 #: The result of a larger scan is cached for this many seconds per row read. Reading a row takes about 30 us,
 #: so scans take 0.6 % of a core.
 SECONDS_PER_ROW = 0.005
+#: No result is cached for longer than this, unless scans would then take more than about 2 % of a core.
+_FRESH_SECONDS, _LEAST_SECONDS_PER_ROW = 20.0, 0.0015
+#: This much ``FlowLag.effort`` counts as one row.
+_EFFORT_PER_ROW = 6
 #: Rates are measured over at least this many seconds, unless the broker has only just started.
 _RATE_SECONDS = 10.0
 #: A scan reads this many topics or groups from one snapshot.
@@ -66,7 +72,8 @@ class Scan(Generic[_T]):
         dead_letters: records that wait, by dead-letter topic; only a scan of groups fills it.
         filter_errors, missed, near_pauses: of the groups that have any; only a scan of groups fills them.
         uses: the oldest record that each reader needs in each partition with a retention.
-        rows: how many rows the scan has read.
+        lagging: how many partitions of groups have a lag.
+        rows: the scan's work, as a number of rows.
     """
 
     found: dict[str, _T] = field(default_factory=dict)
@@ -76,7 +83,8 @@ class Scan(Generic[_T]):
     missed: dict[str, groups_pb2.MissedRecords] = field(default_factory=dict)
     near_pauses: dict[str, str] = field(default_factory=dict)
     uses: list[tuple[TopicReader, RetentionUse]] = field(default_factory=list)
-    rows: int = 0
+    lagging: int = 0
+    rows: float = 0
 
     def add_use(self, reader: TopicReader, use: RetentionUse | None) -> None:
         """Keep a record that can expire, and count the work of measuring it."""
@@ -119,9 +127,10 @@ class Scanner(Generic[_T]):
             return
         async with self._scanning:
             node = self._node
-            now, index = node.clock.monotonic(), node.bridge.progress.visible_index
+            now, now_us = node.clock.monotonic(), node.bridge.stamp_us()
+            index = node.bridge.progress.visible_index
             if index != self._index:
-                if self.scan.rows > FREE_ROWS and now < self._scanned_at + self.scan.rows * SECONDS_PER_ROW:
+                if now < self._scanned_at + _cached_seconds(self.scan.rows):
                     return
                 scan: Scan[_T] = Scan()
                 steps = self._steps(node.store, scan)
@@ -129,7 +138,7 @@ class Scanner(Generic[_T]):
                 while await asyncio.to_thread(next, steps, "finished") is None:
                     pass
                 self.scan, self._index, self._scanned_at = scan, index, now
-            self._at, self.as_of_us = now, node.bridge.stamp_us()
+            self._at, self.as_of_us = now, now_us
             if not self._earlier or now - self._earlier[-1][0] >= _RATE_SECONDS:
                 self._earlier = [*self._earlier[-1:], (now, self.scan.totals)]
 
@@ -143,6 +152,13 @@ class Scanner(Generic[_T]):
     def total_rate(self) -> float:
         """Return the sum of all rates."""
         return 0.0 if self._earlier[0][1] is self.scan.totals else sum(map(self.rate, self.scan.totals))
+
+
+def _cached_seconds(rows: float) -> float:
+    """Return for how long the result of a scan serves all callers."""
+    if rows <= FREE_ROWS:
+        return 0.0
+    return max(min(rows * SECONDS_PER_ROW, _FRESH_SECONDS), rows * _LEAST_SECONDS_PER_ROW)
 
 
 def scan_topics(store: Store, scan: Scan[TopicCount]) -> Iterator[None]:
@@ -169,6 +185,17 @@ def scan_route_targets(store: Store, scan: Scan[str]) -> Iterator[None]:
             scan.totals[route.name] = progress_of(reader, route.name).counts.routed
             scan.rows += 1
     yield
+
+
+def scan_backlogs(store: Store, scan: Scan[list[Backlog]]) -> Iterator[None]:
+    """Measure the backlogs of each topic that limits some."""
+    with store.read() as reader:
+        limited = [row for row in topics.scan(reader) if row.backlog]
+    for row in limited:
+        with store.read() as reader:
+            scan.found[row.name] = backlogs = read_backlogs(reader, row)
+        scan.rows += len(backlogs) * (1 + row.partitions)
+        yield
 
 
 def scan_other_readers(store: Store, scan: Scan[None]) -> Iterator[None]:
@@ -205,28 +232,13 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
     """Count each group's lag and the dead letters; a group's counter is the number of settled records."""
     with store.read() as reader:
         seats = Counter(name for name, _, _ in group_members.scan_all(reader))
-    dead: set[str] = set()
     after = ""
     while True:
-        with store.read() as reader:
-            names = groups.list_groups(reader, after, _STEP)
-            lags = LagReader(reader)
+        with LagWalk(store) as walk:
+            names = groups.list_groups(walk.reader, after, _STEP)
             for name in names:
-                row = groups.read(reader, name)
-                if row is not None and not is_hidden(name):
-                    about = stored(row)
-                    dead.add(about.definition.dead_letter_topic)
-                    if about.HasField("filter_errors"):
-                        scan.filter_errors[name] = about.filter_errors
-                    if about.HasField("missed_records"):
-                        scan.missed[name] = about.missed_records
-                    flows = list(lags.group(name))
-                    if any(it.records for it in flows) and (rules := reading_rules(row.definition)[0]):
-                        texts = (near_pause(reader, name, rules, it) for it in flows if it.records)
-                        scan.near_pauses.update((name, text) for text in texts if text)
-                    for flow in flows:
-                        scan.add_use(TopicReader("group", name, name), lags.retention_use(flow))
-                    _count_group(scan, flows, name, seats[name], about)
+                if not is_hidden(name) and (row := groups.read(walk.reader, name)) is not None:
+                    _scan_group(scan, walk, name, row, seats[name])
         if len(names) < _STEP:
             break
         after = names[-1]
@@ -234,16 +246,27 @@ def scan_groups(store: Store, scan: Scan[GroupCount]) -> Iterator[None]:
     # The order is worked out once here, and not for each page.
     scan.found = dict(sorted(scan.found.items(), key=lambda item: (not item[1].lag, item[1].oldest_us)))
     with store.read() as reader:
-        destinations = dead_letter_topics(reader, dead)
+        destinations = dead_letter_topics(reader, (it.dead_letter_topic for it in scan.found.values()))
     for name in destinations:
         with store.read() as reader:
             _count_dead_letters(scan, reader, name)
         yield
 
 
-def _count_group(
-    scan: Scan[GroupCount], flows: list[FlowLag], name: str, seats: int, about: log_pb2.GroupRow
-) -> None:
+def _scan_group(scan: Scan[GroupCount], walk: LagWalk, name: str, row: groups.GroupRow, seats: int) -> None:
+    about = stored(row)
+    if about.HasField("filter_errors"):
+        scan.filter_errors[name] = about.filter_errors
+    if about.HasField("missed_records"):
+        scan.missed[name] = about.missed_records
+    flows, rules, who = list[FlowLag](), None, TopicReader("group", name, name)
+    for flow in walk.group(name):
+        flows.append(flow)
+        if flow.records:
+            rules = rules or reading_rules(row.definition)[0]
+            if rules and (text := near_pause(walk.reader, name, rules, flow)):
+                scan.near_pauses[name] = text
+            scan.add_use(who, walk.lags.retention_use(flow))
     scan.found[name] = GroupCount(
         tuple(dict.fromkeys(flow.topic for flow in flows)),
         seats,
@@ -255,7 +278,8 @@ def _count_group(
         about.paused_at_us,
     )
     scan.totals[name] = sum(flow.end - flow.records for flow in flows)
-    scan.rows += 1 + sum(flow.looked for flow in flows)
+    scan.lagging += sum(flow.records > 0 for flow in flows)
+    scan.rows += (GROUP_EFFORT + sum(flow.effort for flow in flows)) / _EFFORT_PER_ROW
 
 
 def _count_dead_letters(scan: Scan[GroupCount], reader: Reader, name: str) -> None:
@@ -263,4 +287,4 @@ def _count_dead_letters(scan: Scan[GroupCount], reader: Reader, name: str) -> No
     if topic is not None:
         flows = list(LagReader(reader).dead_letters(topic))
         scan.dead_letters[name] = sum(flow.records for flow in flows)
-        scan.rows += sum(flow.looked for flow in flows)
+        scan.rows += sum(flow.effort for flow in flows) / _EFFORT_PER_ROW

@@ -7,7 +7,9 @@ import grpc
 import pytest
 
 from holdfast import BacklogLimit, GroupDefinition, Nack, ParkRecord, Retry
+from holdfast.chaos.ports import free_ports
 from holdfast.common.held_marks import HELD_MARK
+from holdfast.rpc.telemetry import lag_gauges
 from tests.support.brokers import Client
 from tests.support.waiting import eventually
 
@@ -49,6 +51,18 @@ async def a_group_without_workers(scene):
     scene.skip(300)
     assert "no members" in (yield).advice
     await handle(bus)
+
+
+@row("lag_left_out", "LagLeftOut", minutes=3)
+async def more_lagging_partitions_than_series(scene):
+    scene.patch.setattr(lag_gauges, "MAX_SERIES", 1)
+    bus = await scene.begin(telemetry={"enabled": True, "prometheus": f"127.0.0.1:{free_ports(1)[0]}"})
+    await bus.publish("orders", b"1")
+    for name in ("audit", "billing"):
+        await bus.create_group(name, GroupDefinition(topics=["orders"]))
+        await bus.pause_group(name)
+    assert "at least 1 of" in (yield).title
+    await bus.delete_group("audit")
 
 
 @row("long_pause", "GroupPaused")
