@@ -36,6 +36,8 @@ from holdfast.v1 import log_pb2
 #: queued.
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
+#: One operation has at most this many dead letters, because making one takes about 0.2 ms of the event loop.
+MAX_LETTERS = 100
 
 
 #: A dead letter whose record is being fetched from the archive is tried again after this many seconds.
@@ -373,7 +375,7 @@ class Settling:
     ) -> list[tuple[Charge, DeadLetter | None]]:
         if now < self._no_charges_until:
             return []
-        room = self._limits.max_dead_bytes
+        room, letters = self._limits.max_dead_bytes, 0
         taken: list[tuple[Charge, DeadLetter | None]] = []
         kept: list[Charge] = []
         places: set[tuple[PartitionKey, int]] = set()
@@ -419,6 +421,10 @@ class Settling:
             room -= size
             places.add(place)
             taken.append((charge, letter))
+            letters += letter is not None
+            if letters == MAX_LETTERS:
+                kept += self._charges[at + 1 :]
+                break
         self._charges = kept
         return taken
 
