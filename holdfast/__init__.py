@@ -70,6 +70,7 @@ if TYPE_CHECKING:
         TopicMissing,
         Welcomed,
     )
+    from holdfast.client.model.failed_places import FailedPlaces
     from holdfast.client.model.group_diagnosis import GroupDiagnosis, PartitionStop
     from holdfast.client.model.groups import (
         FoundRecord,
@@ -163,6 +164,7 @@ _HOMES = {
         "Summary",
         "TopicSummary",
     ),
+    "client.model.failed_places": ("FailedPlaces",),
     "client.model.group_diagnosis": ("GroupDiagnosis", "PartitionStop"),
     "client.model.groups": (
         "GroupDefinition",
@@ -271,6 +273,7 @@ __all__ = [
     "Disconnected",
     "Election",
     "Erased",
+    "FailedPlaces",
     "FoundRecord",
     "Grant",
     "GroupBacklog",

@@ -14,7 +14,6 @@ from typing import Any
 
 from holdfast import (
     Client,
-    DeadLetterFilter,
     GroupDefinition,
     GroupPosition,
     PartitionInfo,
@@ -147,20 +146,6 @@ async def of_erase(bus: Client, names: Sequence[str], keys: Sequence[bytes]) -> 
     return await _exact_or(exact(), bound)
 
 
-async def of_redrive(bus: Client, topic: str, chosen: DeadLetterFilter, **options: Any) -> str:
-    """Count the dead letters that ``Client.redrive_dead_letters`` would publish with these options."""
-
-    async def exact() -> str:
-        found = await bus.redrive_dead_letters(topic, chosen, dry_run=True, **options)
-        refused = f"; {found.refused:,} more would be refused" if found.refused else ""
-        return f"redrives {counted(found.matched - found.refused, 'dead letter')}{refused}"
-
-    async def bound() -> str:
-        return f"redrives up to {counted(records_in(await bus.topic(topic)), 'dead letter')}"
-
-    return await _exact_or(exact(), bound)
-
-
 async def of_lost_archive(bus: Client) -> str:
     """Count the archived records, which an archive without its files cannot serve."""
     records = counted(sum(each.records for each in (await bus.archive_status()).topics), "archived record")
@@ -242,15 +227,6 @@ async def of_joining(bus: Client, name: str) -> str:
         f"takes a share of {waiting} and of all later ones from {counted(len(members), 'member')} of group "
         f"{name}, such as {members[0].name or members[0].id}"
     )
-
-
-async def of_parked(bus: Client, name: str, replay: str | None) -> str:
-    """Count the parked records of a group, or of its named replay."""
-    if replay is None:
-        count = sum(lag.parked for lag in await bus.lag(name, linearizable=True))
-    else:
-        count = len(await bus.retries(name, parked=True, replay=replay))
-    return f"skips {counted(count, 'parked record')}"
 
 
 async def of_replay(

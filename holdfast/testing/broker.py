@@ -148,7 +148,7 @@ class LocalBroker:
                     page = read_page(reader, ref, offset, end, _PAGE, _PAGE_BYTES)
                     if page is None:
                         break
-                    yield from page.found
+                    yield from page.letters()
                     offset = page.next_offset
 
     def read_chunk(self, chunk: ChunkRow) -> list[IndexRow]:
@@ -181,7 +181,7 @@ class LocalBroker:
 
     def apply(self, framed: bytes) -> log_pb2.OpResult:
         """Append an entry with one operation, and apply it at once."""
-        self._stamped_us = self._stamp_us() + 1
+        self._stamped_us = self.stamp_us() + 1
         self._index += 1
         entry = encode_entry(self._stamped_us, [framed])
         w = self.store.writer()
@@ -201,7 +201,8 @@ class LocalBroker:
             self.on_applied(applied)
         return applied.results[0]
 
-    def _stamp_us(self) -> int:
+    def stamp_us(self) -> int:
+        """Return the time of the log, which is never behind its last entry."""
         return max(self._clock.wall_us(), self._stamped_us)
 
     # -- the leader ---------------------------------------------------------------------
@@ -236,7 +237,7 @@ class LocalBroker:
             limits=self._limits,
             read=self.store.read,
             propose=self._propose,
-            stamp_us=self._stamp_us,
+            stamp_us=self.stamp_us,
             cache=cache,
             letters=DeadLetterMaker(cache),
             visible=self._index,

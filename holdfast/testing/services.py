@@ -101,7 +101,7 @@ class LocalEngine:
         raise damage  # Damage in an in-memory store is a bug in Holdfast, so it is not repaired.
 
     def last_stamp_us(self) -> int:
-        return self.stamp_us()
+        return self._broker.stamp_us()
 
     def stamp_us(self) -> int:
         return self._broker.times.wall_us()

@@ -384,18 +384,22 @@ class PartitionLag(_message.Message):
     def __init__(self, group: _Optional[str] = ..., topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[int] = ..., oldest_append_us: _Optional[int] = ..., seconds: _Optional[float] = ..., floor: _Optional[int] = ..., end: _Optional[int] = ..., retrying: _Optional[int] = ..., parked: _Optional[int] = ...) -> None: ...
 
 class ListRetriesRequest(_message.Message):
-    __slots__ = ("group", "parked_only", "after", "limit", "replay")
+    __slots__ = ("group", "parked_only", "after", "limit", "replay", "places_only", "as_of_us")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PARKED_ONLY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     REPLAY_FIELD_NUMBER: _ClassVar[int]
+    PLACES_ONLY_FIELD_NUMBER: _ClassVar[int]
+    AS_OF_US_FIELD_NUMBER: _ClassVar[int]
     group: str
     parked_only: bool
     after: RetryPlace
     limit: int
     replay: str
-    def __init__(self, group: _Optional[str] = ..., parked_only: bool = ..., after: _Optional[_Union[RetryPlace, _Mapping]] = ..., limit: _Optional[int] = ..., replay: _Optional[str] = ...) -> None: ...
+    places_only: bool
+    as_of_us: int
+    def __init__(self, group: _Optional[str] = ..., parked_only: bool = ..., after: _Optional[_Union[RetryPlace, _Mapping]] = ..., limit: _Optional[int] = ..., replay: _Optional[str] = ..., places_only: bool = ..., as_of_us: _Optional[int] = ...) -> None: ...
 
 class RetryPlace(_message.Message):
     __slots__ = ("topic", "partition", "offset")
@@ -408,12 +412,14 @@ class RetryPlace(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ListRetriesResponse(_message.Message):
-    __slots__ = ("retries", "next")
+    __slots__ = ("retries", "next", "as_of_us")
     RETRIES_FIELD_NUMBER: _ClassVar[int]
     NEXT_FIELD_NUMBER: _ClassVar[int]
+    AS_OF_US_FIELD_NUMBER: _ClassVar[int]
     retries: _containers.RepeatedCompositeFieldContainer[Retry]
     next: RetryPlace
-    def __init__(self, retries: _Optional[_Iterable[_Union[Retry, _Mapping]]] = ..., next: _Optional[_Union[RetryPlace, _Mapping]] = ...) -> None: ...
+    as_of_us: int
+    def __init__(self, retries: _Optional[_Iterable[_Union[Retry, _Mapping]]] = ..., next: _Optional[_Union[RetryPlace, _Mapping]] = ..., as_of_us: _Optional[int] = ...) -> None: ...
 
 class Retry(_message.Message):
     __slots__ = ("place", "attempts", "losses", "parked", "due_us", "first_failed_us", "errors", "traceback", "postponed")
@@ -446,16 +452,18 @@ class AttemptError(_message.Message):
     def __init__(self, time_us: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
 
 class RestoreRequest(_message.Message):
-    __slots__ = ("group", "places", "discard", "replay")
+    __slots__ = ("group", "places", "discard", "replay", "as_of_us")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PLACES_FIELD_NUMBER: _ClassVar[int]
     DISCARD_FIELD_NUMBER: _ClassVar[int]
     REPLAY_FIELD_NUMBER: _ClassVar[int]
+    AS_OF_US_FIELD_NUMBER: _ClassVar[int]
     group: str
     places: _containers.RepeatedCompositeFieldContainer[RetryPlace]
     discard: bool
     replay: str
-    def __init__(self, group: _Optional[str] = ..., places: _Optional[_Iterable[_Union[RetryPlace, _Mapping]]] = ..., discard: bool = ..., replay: _Optional[str] = ...) -> None: ...
+    as_of_us: int
+    def __init__(self, group: _Optional[str] = ..., places: _Optional[_Iterable[_Union[RetryPlace, _Mapping]]] = ..., discard: bool = ..., replay: _Optional[str] = ..., as_of_us: _Optional[int] = ...) -> None: ...
 
 class RestoreResponse(_message.Message):
     __slots__ = ("records", "filtered")
@@ -466,28 +474,34 @@ class RestoreResponse(_message.Message):
     def __init__(self, records: _Optional[int] = ..., filtered: _Optional[int] = ...) -> None: ...
 
 class ResolveRecordRequest(_message.Message):
-    __slots__ = ("group", "place", "resolution", "replay", "more_offsets")
+    __slots__ = ("group", "place", "resolution", "replay", "more_offsets", "skips_settled", "as_of_us")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
     RESOLUTION_FIELD_NUMBER: _ClassVar[int]
     REPLAY_FIELD_NUMBER: _ClassVar[int]
     MORE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    SKIPS_SETTLED_FIELD_NUMBER: _ClassVar[int]
+    AS_OF_US_FIELD_NUMBER: _ClassVar[int]
     group: str
     place: RetryPlace
     resolution: Resolution
     replay: str
     more_offsets: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, group: _Optional[str] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., resolution: _Optional[_Union[Resolution, str]] = ..., replay: _Optional[str] = ..., more_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
+    skips_settled: bool
+    as_of_us: int
+    def __init__(self, group: _Optional[str] = ..., place: _Optional[_Union[RetryPlace, _Mapping]] = ..., resolution: _Optional[_Union[Resolution, str]] = ..., replay: _Optional[str] = ..., more_offsets: _Optional[_Iterable[int]] = ..., skips_settled: bool = ..., as_of_us: _Optional[int] = ...) -> None: ...
 
 class ResolveRecordResponse(_message.Message):
-    __slots__ = ("member", "more_members", "has_unknown_holders")
+    __slots__ = ("member", "more_members", "has_unknown_holders", "skipped_offsets")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     MORE_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     HAS_UNKNOWN_HOLDERS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     member: str
     more_members: _containers.RepeatedScalarFieldContainer[str]
     has_unknown_holders: bool
-    def __init__(self, member: _Optional[str] = ..., more_members: _Optional[_Iterable[str]] = ..., has_unknown_holders: bool = ...) -> None: ...
+    skipped_offsets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, member: _Optional[str] = ..., more_members: _Optional[_Iterable[str]] = ..., has_unknown_holders: bool = ..., skipped_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class FindRecordRequest(_message.Message):
     __slots__ = ("topic", "partition", "offset", "idempotency_key")
@@ -737,7 +751,7 @@ class RedriveRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., dry_run: bool = ..., per_second: _Optional[int] = ..., limit: _Optional[int] = ..., to: _Optional[str] = ..., force: bool = ..., rate: _Optional[float] = ...) -> None: ...
 
 class RedriveProgress(_message.Message):
-    __slots__ = ("matched", "redriven", "refused", "last_error", "done", "sample", "out_of_order", "has_repeats")
+    __slots__ = ("matched", "redriven", "refused", "last_error", "done", "sample", "out_of_order", "has_repeats", "scan")
     MATCHED_FIELD_NUMBER: _ClassVar[int]
     REDRIVEN_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -746,6 +760,7 @@ class RedriveProgress(_message.Message):
     SAMPLE_FIELD_NUMBER: _ClassVar[int]
     OUT_OF_ORDER_FIELD_NUMBER: _ClassVar[int]
     HAS_REPEATS_FIELD_NUMBER: _ClassVar[int]
+    SCAN_FIELD_NUMBER: _ClassVar[int]
     matched: int
     redriven: int
     refused: int
@@ -754,7 +769,16 @@ class RedriveProgress(_message.Message):
     sample: _containers.RepeatedCompositeFieldContainer[DeadLetter]
     out_of_order: bool
     has_repeats: bool
-    def __init__(self, matched: _Optional[int] = ..., redriven: _Optional[int] = ..., refused: _Optional[int] = ..., last_error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., out_of_order: bool = ..., has_repeats: bool = ...) -> None: ...
+    scan: ScanProgress
+    def __init__(self, matched: _Optional[int] = ..., redriven: _Optional[int] = ..., refused: _Optional[int] = ..., last_error: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., out_of_order: bool = ..., has_repeats: bool = ..., scan: _Optional[_Union[ScanProgress, _Mapping]] = ...) -> None: ...
+
+class ScanProgress(_message.Message):
+    __slots__ = ("until_us", "unexamined")
+    UNTIL_US_FIELD_NUMBER: _ClassVar[int]
+    UNEXAMINED_FIELD_NUMBER: _ClassVar[int]
+    until_us: int
+    unexamined: int
+    def __init__(self, until_us: _Optional[int] = ..., unexamined: _Optional[int] = ...) -> None: ...
 
 class DiscardRequest(_message.Message):
     __slots__ = ("topic", "filter", "dry_run", "limit")
@@ -769,13 +793,15 @@ class DiscardRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., filter: _Optional[_Union[DeadLetterFilter, _Mapping]] = ..., dry_run: bool = ..., limit: _Optional[int] = ...) -> None: ...
 
 class DiscardProgress(_message.Message):
-    __slots__ = ("matched", "discarded", "done", "sample")
+    __slots__ = ("matched", "discarded", "done", "sample", "scan")
     MATCHED_FIELD_NUMBER: _ClassVar[int]
     DISCARDED_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
     SAMPLE_FIELD_NUMBER: _ClassVar[int]
+    SCAN_FIELD_NUMBER: _ClassVar[int]
     matched: int
     discarded: int
     done: bool
     sample: _containers.RepeatedCompositeFieldContainer[DeadLetter]
-    def __init__(self, matched: _Optional[int] = ..., discarded: _Optional[int] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ...) -> None: ...
+    scan: ScanProgress
+    def __init__(self, matched: _Optional[int] = ..., discarded: _Optional[int] = ..., done: bool = ..., sample: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., scan: _Optional[_Union[ScanProgress, _Mapping]] = ...) -> None: ...

@@ -25,6 +25,7 @@ INTERNALS = {
     "*Subscription": _MEMBER,
     "Batch": "by_append_time select",
     "Condition": "evaluate* needing_headers test",
+    "FailedPlaces": "as_of_us by_partition extend places",
     "GroupDefinition": "both_ends_in_words",
     "Handler": "parts redefines shapes",
     "Table": "progress",

@@ -61,7 +61,11 @@ SUBJECTS = (
         "joining consuming membership events receiving received",
         "Client.join Client.subscribe Membership SyncMembership Subscription SyncSubscription",
     ),
-    Subject("groups", "Groups", "groups pausing lag group_position group_diagnosis find_records resolving"),
+    Subject(
+        "groups",
+        "Groups",
+        "groups pausing lag group_position group_diagnosis find_records resolving failed_places",
+    ),
     Subject("dead-letters", "Dead letters", "dead_letters dead_letter_requests"),
     Subject("timers", "Delays and schedules", "timers"),
     Subject("routes", "Routes and conditions", "routes conditions"),

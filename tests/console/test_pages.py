@@ -28,7 +28,7 @@ from holdfast.web.app import create_app
 from holdfast.web.pages import searching
 from holdfast.web.pages.forms import Fields
 from holdfast.web.settings import Settings
-from tests.support.console import words
+from tests.support.console import hidden_fields, words
 
 MARKUP = '<img src=x onerror="alert(1)">'
 DEFINITION = GroupDefinition(
@@ -61,11 +61,6 @@ async def get(world, address, status=200, **query):
     response = await world.http.get(address, params=query or None)
     assert response.status_code == status, words(response.text)
     return response.text
-
-
-def hidden_fields(page):
-    found = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', page)
-    return {name: html.unescape(value) for name, value in found}
 
 
 def events(text):

@@ -328,9 +328,10 @@ async def test_a_dry_run_does_nothing(node: Node) -> None:
     assert (done.matched, done.redriven, done.refused, done.done) == (11, 0, 0, True)
     assert [found.offset for found in done.sample] == list(range(10))
     assert not done.sample[0].record.value
-    (done,) = await node.redrive(dry_run=True)
+    begun, done = await node.redrive(dry_run=True)
+    assert (begun.matched, begun.scan.unexamined, begun.done) == (12, 1, False)
     assert (done.matched, done.refused, done.last_error.reason) == (13, 1, "UNKNOWN_TOPIC")
-    (gone,) = await node.discard(dry_run=True)
+    _, gone = await node.discard(dry_run=True)
     assert (gone.matched, gone.discarded, len(gone.sample)) == (13, 0, 10)
     assert node.engine.index == before
     assert len(await node.listed()) == 13

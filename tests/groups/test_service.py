@@ -310,7 +310,7 @@ async def test_a_restore_of_all_parked_records_spans_several_steps() -> None:
         assert (await served.groups.Restore(request)).records == 3_000
         (part,) = (await get(served)).partitions
         assert (part.floor, part.retrying) == (3_000, 0)
-        assert list(retries.scan_group(served.engine.store.writer(), "g")), "rows go with later steps"
+        assert not list(retries.scan_group(served.engine.store.writer(), "g")), "each step deletes its rows"
         assert await parked(served) == []
 
 

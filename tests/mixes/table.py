@@ -190,6 +190,7 @@ _OTHER_WAY = "tests/contract compares this way to consume with handlers"
 EXCUSED = {
     "once": "it needs a real database; tests/contract runs its scenarios with both kinds of session",
     "activity": "it only reads the samples of the console's plots",
+    "failed_places": "it only reads, and the simulator restores all parked records by the same requests",
     "on_made": "it is called once, before the handler runs",
     "replay.name": "it only names the replay",
     "replay.group": "it only names the group",

@@ -67,5 +67,10 @@ def shown_page(advice, address, **query):
     return advice.test._on_loop(get)
 
 
+def hidden_fields(page):
+    found = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', page)
+    return {name: html.unescape(value) for name, value in found}
+
+
 def words(page):
     return " ".join(html.unescape(re.sub("<[^>]*>", " ", page)).split())

@@ -105,6 +105,7 @@ async def handlers_and_dead_letters(test, bus):
     assert (await bus.discard_dead_letters("dead")).discarded == 1
     place = test.records("jobs")[0][:3]
     assert await bus.resolve_records("fails", await bus.retries("fails"), "retry") == []
+    assert not await bus.failed_places("fails")
     for act in (bus.retry_record, bus.dead_letter_record, bus.discard_record):
         with pytest.raises(holdfast.errors.AlreadySettledError):
             await act("fails", place)

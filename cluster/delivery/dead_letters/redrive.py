@@ -6,7 +6,7 @@ discarding settle it, by transactions. No clock, no I/O but a reader.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 import msgspec
@@ -21,6 +21,7 @@ from holdfast.common.offset_runs import runs_of
 from holdfast.headers import DEAD, REDRIVE_GROUP
 from holdfast.records import decode_batch
 from holdfast.storage import acks, bits, flow_keys, groups, partitions, topics
+from holdfast.storage.partitions import PartitionState
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import groups_pb2, log_pb2
@@ -43,11 +44,26 @@ class Found(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True)
 class Page:
-    """Holds one page of a partition's dead letters, and the offset of the next page."""
+    """Holds the stored batches of one page of a partition's dead letters, and the offset of the next page."""
 
+    partition: int
     next_offset: int
-    found: list[Found] = field(default_factory=list)
-    bytes: int = 0
+    #: Each batch comes with the offsets of its records that are listed.
+    batches: list[tuple[Slice, list[int]]] = field(default_factory=list)
+
+    def letters(self) -> Iterator[Found]:
+        """Decode the dead letters one by one. That takes most of the time, and needs no reader."""
+        for item, offsets in self.batches:
+            row, batch = item.row, decode_batch(item.data)
+            for offset in offsets:
+                record = dead_letters.column(batch, offset - row.base_offset)
+                yield Found(self.partition, offset, row.append_time_us, dead_letters.read(record))
+
+
+def first_listed(reader: Reader, ref: PartitionRef, state: PartitionState) -> int:
+    """Return the offset before which a partition has no listed dead letter."""
+    floor = groups.committed(reader, dead_letters.group_of(ref.topic), ref.topic_id, ref.partition)
+    return max(floor or 0, state.start_offset)
 
 
 def read_page(
@@ -64,11 +80,10 @@ def read_page(
     state = partitions.read_state(reader, ref.topic_id, ref.partition)
     if state is None:
         return None
-    floor = groups.committed(reader, group, ref.topic_id, ref.partition) or 0
     step = read_step(
         reader,
         ref,
-        max(offset, floor, state.start_offset),
+        max(offset, first_listed(reader, ref, state)),
         stop=end,
         max_bytes=max_bytes,
         max_records=max_records,
@@ -77,9 +92,10 @@ def read_page(
     if step is None:
         return None
     settled = _Settled(reader, flow_keys.flow_key(group, ref.topic_id, ref.partition))
-    page = Page(step.next_offset)
+    page = Page(ref.partition, step.next_offset)
     for item in step.slices:
-        _add(page, item, ref.partition, settled)
+        if listed := [offset for offset in range(item.first, item.last + 1) if offset not in settled]:
+            page.batches.append((item, listed))
     return page
 
 
@@ -212,16 +228,3 @@ class _Settled:
         if chunk not in self._chunks:
             self._chunks[chunk] = acks.read(self._reader, self._flow, chunk)
         return bool(self._chunks[chunk] >> bit & 1)
-
-
-def _add(page: Page, item: Slice, partition: int, settled: _Settled) -> None:
-    """Add the unsettled records of a slice to the page."""
-    wanted = [offset for offset in range(item.first, item.last + 1) if offset not in settled]
-    if not wanted:
-        return
-    row = item.row
-    batch = decode_batch(item.data)
-    for offset in wanted:
-        record = dead_letters.column(batch, offset - row.base_offset)
-        page.found.append(Found(partition, offset, row.append_time_us, dead_letters.read(record)))
-        page.bytes += record.size

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
-from collections.abc import Sequence
-from contextlib import aclosing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import aclosing, contextmanager
 
 import holdfast
 from holdfast import DeadLetter, DeadLetterFilter
@@ -68,7 +69,7 @@ async def run_redrive(
 ) -> Result:
     """Redrive dead letters. The exit code is 1 if some were refused and none was redriven."""
     await note_unknown_group(bus, chosen.group)
-    with ProgressLine(lambda count: f"{count:,} redriven", hidden=wants_json() or dry_run) as progress:
+    with _showing_progress("redriven", dry_run=dry_run) as progress:
         result = await bus.redrive_dead_letters(
             topic,
             chosen,
@@ -77,7 +78,7 @@ async def run_redrive(
             limit=limit,
             force=force,
             dry_run=dry_run,
-            on_progress=lambda now: progress.update(now.redriven),
+            on_progress=lambda now: progress(now.matched if dry_run else now.redriven, now.unexamined),
         )
     facts = attributes(result, "matched redriven refused")
     if result.last_error is not None:
@@ -101,13 +102,13 @@ async def run_discard(
 ) -> Result:
     """Discard dead letters."""
     await note_unknown_group(bus, chosen.group)
-    with ProgressLine(lambda count: f"{count:,} discarded", hidden=wants_json() or dry_run) as progress:
+    with _showing_progress("discarded", dry_run=dry_run) as progress:
         result = await bus.discard_dead_letters(
             topic,
             chosen,
             limit=limit,
             dry_run=dry_run,
-            on_progress=lambda now: progress.update(now.discarded),
+            on_progress=lambda now: progress(now.matched if dry_run else now.discarded, now.unexamined),
         )
     done = f"would discard {result.matched}" if dry_run else f"discarded {result.discarded}"
     return Result(
@@ -115,6 +116,28 @@ async def run_discard(
         lambda: _print_sample(result.sample if dry_run else ()),
         f"{done} dead letters of {topic}",
     )
+
+
+@contextmanager
+def _showing_progress(how: str, *, dry_run: bool) -> Iterator[Callable[[int, int | None], None]]:
+    """Show how many dead letters are done and left, and say so after Ctrl-C, which cancels the task."""
+    left = ""
+
+    def update(done: int, unexamined: int | None) -> None:
+        nonlocal left
+        left = "" if unexamined is None else f", and up to {unexamined:,} are left"
+        line.update(done)
+
+    line = ProgressLine(lambda count: f"{count:,} {'found' if dry_run else how}{left}", hidden=wants_json())
+    try:
+        with line:
+            yield update
+    except asyncio.CancelledError:
+        if not dry_run:
+            note(
+                f"interrupted: at least {line.count:,} were {how}{left}; run the command again for the others"
+            )
+        raise
 
 
 def as_dict(letter: DeadLetter, *, values: bool) -> dict[str, object]:

@@ -14,10 +14,9 @@ from holdfast.cli.framework.options import Limit, Yes, record_place
 from holdfast.cli.framework.times import parse_moment, parsing
 from holdfast.cli.output.results import Result
 from holdfast.text.rates import parse_rate
-from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
-    from holdfast import Client, DeadLetterFilter
+    from holdfast import DeadLetterFilter
 
 app = typer.Typer(help="List, redrive and discard dead letters.", no_args_is_help=True)
 
@@ -171,23 +170,22 @@ def redrive(
         if per_second == 0:
             raise ValueError("it must be more than 0")
     from holdfast import DeadLetterFilter
-    from holdfast.operations.counts import of_redrive
+    from holdfast.operations.letter_count import LetterCount
 
+    letters = LetterCount(topic, chosen, limit)
     if not dry_run:
         confirm(
             yes or chosen != DeadLetterFilter(),  # Users seldom mean to redrive everything.
             f"this redrives all dead letters of {topic} (options such as --group and --error select some)",
             f"Redrive all dead letters of {topic}?",
             "nothing was done",
-            count=counting(
-                session, lambda bus: of_redrive(bus, topic, chosen, to=to, limit=limit, force=force)
-            ),
+            count=counting(session, lambda bus: letters.of_redrive(bus, to=to, force=force)),
         )
     from holdfast.cli.actions.dead_letters import run_redrive
 
     return session.call(
         lambda bus: run_redrive(
-            bus, topic, chosen, to=to, rate=per_second, limit=limit, force=force, dry_run=dry_run
+            bus, topic, letters.chosen, to=to, rate=per_second, limit=limit, force=force, dry_run=dry_run
         )
     )
 
@@ -209,16 +207,15 @@ def discard(
     topic, chosen = _Selection(**given).parse(topic)
     from holdfast.cli.actions.dead_letters import run_discard
     from holdfast.cli.actions.unknown_group import note_unknown_group
+    from holdfast.operations.letter_count import LetterCount
 
-    async def count_letters(bus: Client) -> str:
-        nonlocal limit
-        matched = (await bus.discard_dead_letters(topic, chosen, limit=limit, dry_run=True)).matched
-        if not yes:
-            limit = matched  # Do not discard more dead letters than the user has confirmed.
-        return f"discards {counted(matched, 'dead letter')}"
+    letters = LetterCount(topic, chosen, limit)
 
     def count() -> str:
-        phrase = counting(session, count_letters)()
+        nonlocal limit
+        phrase = counting(session, letters.of_discard)()
+        if not yes and letters.exact is not None:
+            limit = letters.exact  # Brokers up to release 1.3 name no time, so only this bounds the discard.
         if limit == 0:
             session.call(lambda bus: note_unknown_group(bus, chosen.group))
             Result({"matched": 0, "discarded": 0}, notes=[f"{topic} has no such dead letters"]).print()
@@ -228,4 +225,4 @@ def discard(
     if not dry_run:
         what = f"dead letters of {topic} permanently"
         confirm(yes, f"this discards {what}", f"Discard these {what}?", "nothing was discarded", count=count)
-    return session.call(lambda bus: run_discard(bus, topic, chosen, limit=limit, dry_run=dry_run))
+    return session.call(lambda bus: run_discard(bus, topic, letters.chosen, limit=limit, dry_run=dry_run))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -10,7 +11,7 @@ from holdfast.cli.commands.group_pause import note_pause
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.framework.confirming import check_given, confirm, counting
 from holdfast.cli.framework.options import Group, GroupTopics, Limit, Replay, TimeBasis, Yes, record_place
-from holdfast.cli.framework.times import parse_group_position
+from holdfast.cli.framework.times import parse_group_position, parse_seconds
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Note, Result, wants_json
 from holdfast.text import shell
@@ -131,7 +132,7 @@ async def _delay_notes(bus: holdfast.Client, name: str, timeout: float | None) -
     return [*notes, delayed.caveat] if delayed.caveat else notes
 
 
-@command()
+@command(timeout=None)
 def restore(
     session: Session,
     name: Group,
@@ -155,6 +156,16 @@ def restore(
     ] = False,
     replay: Replay = None,
     yes: Yes = False,
+    *,
+    timeout: Annotated[
+        float | None,
+        typer.Option(
+            "--timeout",
+            parser=parse_seconds,
+            metavar="DURATION",
+            help="Fail after this long. By default, only each request to the brokers has a time limit.",
+        ),
+    ] = None,
 ) -> None:
     """Deliver parked records again, or discard them."""
     check_given(topic, "--topic", "all parked records")
@@ -165,31 +176,36 @@ def restore(
         raise typer.BadParameter(_NAME_RECORDS)
     if everything == bool(places):
         raise typer.BadParameter(_NAME_RECORDS)
+    from holdfast.cli.actions.failed_records import find_places, showing_progress
+
+    chosen: Iterable[tuple[str, int, int]] | None = places or None
+
+    def count_records() -> str:
+        nonlocal chosen
+        if places:
+            return f"skips up to {counted(len(set(places)), 'record')}"
+        # The command discards the records that it counts here, and none that is parked during the question.
+        found = session.call(lambda bus: find_places(bus, name, parked=True, replay=replay, timeout=timeout))
+        chosen = found
+        return f"skips {counted(len(found), 'parked record')}"
+
     if discard:
         what = f"all parked records of group {name}" if everything else f"records of group {name}"
-        from holdfast.operations.counts import of_parked
-
-        all_parked = counting(session, lambda bus: of_parked(bus, name, replay))
-        confirm(
-            yes,
-            f"this settles {what} unhandled",
-            f"Settle {what} unhandled?",
-            "nothing was settled",
-            count=lambda: f"skips up to {counted(len(set(places)), 'record')}" if places else all_parked(),
-        )
-
-    count = session.call(
-        lambda bus: bus.restore_parked(
-            name, places or None, discard=discard, replay=replay, timeout=session.timeout
-        )
-    )
+        question = f"Settle {what} unhandled?"
+        confirm(yes, f"this settles {what} unhandled", question, "nothing was settled", count=count_records)
     done = "discarded" if discard else "restored"
+    with showing_progress(done) as progress:
+        count = session.call(
+            lambda bus: bus.restore_parked(
+                name, chosen, discard=discard, replay=replay, timeout=timeout, on_progress=progress
+            )
+        )
     Result({done: count}, f"{done} {counted(count, 'record')}").print()
     if everything and not count and not discard:
         instead = shell.command("group retry", name, all=True, replay=replay)
         note(f"no record is parked; to deliver the records that wait for a retry now: {instead}")
     if count and not discard:
-        session.call(lambda bus: note_pause(bus, name, session.timeout))
+        session.call(lambda bus: note_pause(bus, name, timeout))
     if count < len(set(places)):
         instead = shell.command("group discard" if discard else "group retry", name, "PLACE", replay=replay)
         note(

@@ -22,7 +22,7 @@ from holdfast.text import shell
 from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
-    from holdfast import Client
+    from holdfast import Client, Resolved
 
 Record = Annotated[str, typer.Argument(metavar="PLACE", help="The record, such as 'orders[0]@17'.")]
 
@@ -41,14 +41,14 @@ def retry(
 ) -> Result:
     """Retry waiting or parked records now, or stop treating them as suspects.
 
-    Each record keeps its count of attempts.
+    Each record keeps its count of attempts. With --all, --timeout applies to each request to the brokers.
 
     Example: holdfast group retry billing --all
     """
     if everything == (place is not None):
         raise typer.BadParameter("name either one record, such as 'orders[0]@17', or all by --all.")
     if place is None:
-        return session.call(lambda bus: _retry_all(bus, name, replay, session.timeout))
+        return _retry_all(session, name, replay)
     at = record_place(place, "PLACE")
     held_by = session.call(
         lambda bus: bus.retry_record(name, at, replay=replay, timeout=session.timeout)
@@ -79,10 +79,18 @@ def discard(session: Session, name: Group, place: Record, replay: Replay = None,
     return _result(name, place, "was discarded", done.held_by)
 
 
-async def _retry_all(bus: Client, name: str, replay: str | None, timeout: float | None) -> Result:
-    records = await bus.retries(name, replay=replay, timeout=timeout)
-    done = await bus.resolve_records(name, records, "retry", replay=replay, timeout=timeout)
-    await _note_obstacles(bus, name, timeout)
+def _retry_all(session: Session, name: str, replay: str | None) -> Result:
+    from holdfast.cli.actions.failed_records import find_places, showing_progress
+
+    async def work(bus: Client) -> list[Resolved]:
+        places = await find_places(bus, name, parked=False, replay=replay, timeout=session.timeout)
+        return await bus.resolve_records(
+            name, places, "retry", replay=replay, timeout=session.timeout, on_progress=progress
+        )
+
+    with showing_progress("retried") as progress:
+        done = session.call(work)
+    session.call(lambda bus: _note_obstacles(bus, name, session.timeout))
     held = sum(each.held_by is not None for each in done)
     due = len(done) - held
     return Result(

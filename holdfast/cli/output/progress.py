@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 
 #: Work shorter than this many seconds gets no progress bar.
 _PATIENCE = 0.5
+#: A line of progress stays for at least this many seconds.
+_REST_SECONDS = 0.2
 
 
 class ProgressBar:
@@ -73,7 +75,7 @@ class ProgressLine:
         """Show a new count, at most five times a second."""
         self.count = count
         if self._wanted and time.monotonic() >= self._next:
-            self._next = time.monotonic() + 0.2
+            self._next = time.monotonic() + _REST_SECONDS
             print(f"\r\x1b[K{self._describe(count)}", end="", file=sys.stderr, flush=True)
 
     def clear(self) -> None:

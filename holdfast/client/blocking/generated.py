@@ -31,6 +31,7 @@ from holdfast.client.model.compaction import CompactionProgress
 from holdfast.client.model.cut import Cut
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.erasure import Erased
+from holdfast.client.model.failed_places import FailedPlaces
 from holdfast.client.model.group_diagnosis import GroupDiagnosis
 from holdfast.client.model.groups import (
     FoundRecord,
@@ -750,6 +751,36 @@ class BlockingCalls:
             )
         )
 
+    def failed_places(
+        self,
+        group: str,
+        *,
+        parked: bool = False,
+        keep: Callable[[RetryingRecord], bool] | None = None,
+        replay: str | None = None,
+        timeout: Duration | None = None,
+        on_progress: Callable[[int], object] | None = None,
+    ) -> FailedPlaces:
+        """Find the places of the records that ``retries`` lists now, without keeping their errors in memory.
+
+        Pass the result to ``resolve_records`` or ``restore_parked``, which then take no record that has
+        failed later.
+
+        Args:
+            parked, replay: as for ``retries``.
+            keep: is called with each record, and tells whether to include it.
+            timeout: the time limit of each request, which covers up to 1,000 records.
+            on_progress: is called with the number of records found so far.
+
+        Raises:
+            UnknownGroupError, UnknownReplayError: the name is unknown.
+        """
+        return self._inner.run(
+            self._client.failed_places(
+                group, parked=parked, keep=keep, replay=replay, timeout=timeout, on_progress=on_progress
+            )
+        )
+
     def find_record(
         self,
         topic: str,
@@ -1278,20 +1309,31 @@ class BlockingCalls:
     def resolve_records(
         self,
         group: str,
-        records: Iterable[RetryingRecord],
+        records: Iterable[RetryingRecord] | FailedPlaces,
         action: Literal["retry", "dead-letter", "discard"],
         *,
         replay: str | None = None,
         timeout: Duration | None = None,
+        on_progress: Callable[[int, int | None], object] | None = None,
     ) -> list[Resolved]:
-        """Apply ``action`` to ``records`` from ``retries``, skipping settled ones. The call is not atomic.
+        """Apply ``action`` to ``records`` from ``retries`` or ``failed_places``, skipping settled ones.
+
+        The call is not atomic. The action "retry" also skips a record that has failed again since
+        ``failed_places`` began.
 
         Args:
             replay: act on the records in this named replay of the group.
             timeout: the time limit of each request, which covers up to 251 records.
+            on_progress: is called with the number of resolved records and the expected total.
+
+        Raises:
+            HoldfastError: the call was interrupted. If it had done a part, ``metadata["resolved"]`` and
+                ``metadata["left"]`` count the records.
         """
         return self._inner.run(
-            self._client.resolve_records(group, records, action, replay=replay, timeout=timeout)
+            self._client.resolve_records(
+                group, records, action, replay=replay, timeout=timeout, on_progress=on_progress
+            )
         )
 
     @deprecated("use restore_parked; this call does not restore a backup", category=None)
@@ -1317,27 +1359,36 @@ class BlockingCalls:
         discard: bool = False,
         replay: str | None = None,
         timeout: Duration | None = None,
+        on_progress: Callable[[int, int | None], object] | None = None,
     ) -> int:
         """Deliver parked records again, or discard them.
 
         Brokers skip the records that the group's filter no longer selects, and the call logs their number.
 
         Args:
-            places: records from ``retries``, or tuples of topic, partition and offset. The default is all
-                parked records.
+            places: records from ``retries``, tuples of topic, partition and offset, or the result of
+                ``failed_places``. The default is all records that are parked when the call begins.
             discard: settle the records without delivering them.
             replay: the records of this named replay, instead of the live ones.
+            timeout: the time limit of the whole call, or of each request if you list the places yourself.
+                Without it, each request has the client's default.
+            on_progress: is called with the number of affected records and the expected total. The total is
+                None while the call still looks for the records.
 
         Returns:
-            The number of parked records that were affected. It may be too low if the client had to retry the
-            call.
+            The number of parked records that were affected. If a broker's answer was lost, the number may be
+            too low, and the call logs a warning.
 
         Raises:
             UnknownGroupError, UnknownTopicError, UnknownPartitionError: the group, topic or partition does
                 not exist.
+            HoldfastError: the call was interrupted. If it had done a part, ``metadata["left"]`` counts the
+                remaining records, and ``metadata["restored"]`` or ``metadata["discarded"]`` the others.
         """
         return self._inner.run(
-            self._client.restore_parked(group, places, discard=discard, replay=replay, timeout=timeout)
+            self._client.restore_parked(
+                group, places, discard=discard, replay=replay, timeout=timeout, on_progress=on_progress
+            )
         )
 
     def resume_group(self, name: str, *, timeout: Duration | None = None) -> GroupInfo:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from time import time_ns
 from typing import TypeVar
@@ -123,6 +123,9 @@ class RedriveResult:
         done: nothing is left to do.
         sample: in a dry run, the first dead letters that would be redriven, without keys and values.
         warning: set if the records reach an ordered group out of order, or if some were redriven before.
+        until: the call covers the dead letters before this time. Put it into the filter of the call that
+            follows a dry run, to leave out newer ones. It is None with brokers up to release 1.3.
+        unexamined: the call has yet to examine at most this many dead letters. It is None with those brokers.
     """
 
     matched: int
@@ -132,6 +135,8 @@ class RedriveResult:
     done: bool
     sample: tuple[DeadLetter, ...] = ()
     warning: str = ""
+    until: datetime | None = field(default=None, compare=False)
+    unexamined: int | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +147,8 @@ class DiscardResult:
     discarded: int
     done: bool
     sample: tuple[DeadLetter, ...] = ()
+    until: datetime | None = field(default=None, compare=False)
+    unexamined: int | None = field(default=None, compare=False)
 
 
 async def letters(
@@ -207,7 +214,7 @@ async def redrive(
                 "give such a rate, or upgrade the brokers",
                 metadata={"field": "rate"},
             ) from None
-        raise _interrupted(error, "redriven", result.redriven) from error
+        raise _interrupted(error, "redriven", result.redriven, result.unexamined) from error
     return result
 
 
@@ -236,11 +243,12 @@ async def discard(
                 progress.discarded,
                 progress.done,
                 tuple([from_message(letter) for letter in progress.sample]),
+                *_scanned(progress),
             )
             if on_progress is not None:
                 on_progress(result)
     except HoldfastError as error:
-        raise _interrupted(error, "discarded", result.discarded) from error
+        raise _interrupted(error, "discarded", result.discarded, result.unexamined) from error
     return result
 
 
@@ -320,24 +328,33 @@ def _redriven(progress: groups_pb2.RedriveProgress) -> RedriveResult:
         progress.done,
         tuple([from_message(letter) for letter in progress.sample]),
         "; ".join(warnings),
+        *_scanned(progress),
     )
 
 
-def _positive(field: str, value: int | None) -> int:
+def _scanned(
+    progress: groups_pb2.RedriveProgress | groups_pb2.DiscardProgress,
+) -> tuple[datetime | None, int | None]:
+    scan = progress.scan
+    return (moment(scan.until_us), scan.unexamined) if progress.HasField("scan") else (None, None)
+
+
+def _positive(name: str, value: int | None) -> int:
     """Check that a number is positive. None becomes 0, which means no limit or the broker's default."""
     if value is None:
         return 0
     if value < 1:
-        raise InvalidArgumentError(f"{field} must be at least 1", metadata={"field": field})
+        raise InvalidArgumentError(f"{name} must be at least 1", metadata={"field": name})
     return value
 
 
-def _interrupted(error: HoldfastError, how: str, count: int) -> HoldfastError:
+def _interrupted(error: HoldfastError, how: str, count: int, left: int | None) -> HoldfastError:
     """Add to an error how many records were done before it, because those stay done."""
     if not count:
         return error
+    others = "the others" if left is None else f"the others, of which there are up to {left:,}"
     return type(error)(
-        f"{error.message}; {count} records were {how} before, call again for the others",
+        f"{error.message}; {count} records were {how} before, call again for {others}",
         metadata=error.metadata | {how: str(count)},
         retry_after_ms=error.retry_after_ms,
     )

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 from typing_extensions import deprecated
 
 from holdfast.client.calls.base import Calls
+from holdfast.client.calls.failed_record_requests import list_places, restore, retry_pages, shared_timeout
 from holdfast.client.calls.lag import PartitionLag, read_lags
 from holdfast.client.calls.replays import check_replay_exists
+from holdfast.client.model.failed_places import FailedPlaces
 from holdfast.client.model.group_diagnosis import GroupDiagnosis, from_diagnosis
 from holdfast.client.model.groups import (
     FoundRecord,
@@ -38,10 +40,6 @@ from holdfast.v1 import groups_pb2
 from holdfast.v1.methods import Groups
 
 logger = logging.getLogger(__name__)
-
-
-#: The maximum number of records in one answer of ``retries``, and in one request of ``restore_parked``.
-_PAGE = 1_000
 
 
 class GroupCalls(Calls):
@@ -237,16 +235,37 @@ class GroupCalls(Calls):
             UnknownGroupError, UnknownReplayError: the name is unknown.
         """
         await check_replay_exists(self._connected, replay, timeout)
-        found: list[RetryingRecord] = []
         request = groups_pb2.ListRetriesRequest(group=group, parked_only=parked, replay=replay)
-        while limit is None or len(found) < limit:
-            request.limit = _PAGE if limit is None else min(_PAGE, limit - len(found))
-            answer = await self._connected.call(Groups.ListRetries, request, timeout)
-            found += [from_retry(retry) for retry in answer.retries]
-            if not answer.HasField("next"):
-                break
-            request.after.CopyFrom(answer.next)
-        return found
+        pages = retry_pages(self._connected, request, lambda: timeout, limit)
+        return [from_retry(retry) async for page in pages for retry in page.retries]
+
+    async def failed_places(
+        self,
+        group: str,
+        *,
+        parked: bool = False,
+        keep: Callable[[RetryingRecord], bool] | None = None,
+        replay: str | None = None,
+        timeout: Duration | None = None,
+        on_progress: Callable[[int], object] | None = None,
+    ) -> FailedPlaces:
+        """Find the places of the records that ``retries`` lists now, without keeping their errors in memory.
+
+        Pass the result to ``resolve_records`` or ``restore_parked``, which then take no record that has
+        failed later.
+
+        Args:
+            parked, replay: as for ``retries``.
+            keep: is called with each record, and tells whether to include it.
+            timeout: the time limit of each request, which covers up to 1,000 records.
+            on_progress: is called with the number of records found so far.
+
+        Raises:
+            UnknownGroupError, UnknownReplayError: the name is unknown.
+        """
+        await check_replay_exists(self._connected, replay, timeout)
+        request = groups_pb2.ListRetriesRequest(group=group, parked_only=parked, replay=replay)
+        return await list_places(self._connected, request, lambda: timeout, keep, on_progress)
 
     async def diagnose_group(self, name: str, *, timeout: Duration | None = None) -> GroupDiagnosis:
         """Find out whether more workers would help a group that is behind, or what else holds it up.
@@ -295,34 +314,45 @@ class GroupCalls(Calls):
         discard: bool = False,
         replay: str | None = None,
         timeout: Duration | None = None,
+        on_progress: Callable[[int, int | None], object] | None = None,
     ) -> int:
         """Deliver parked records again, or discard them.
 
         Brokers skip the records that the group's filter no longer selects, and the call logs their number.
 
         Args:
-            places: records from ``retries``, or tuples of topic, partition and offset. The default is all
-                parked records.
+            places: records from ``retries``, tuples of topic, partition and offset, or the result of
+                ``failed_places``. The default is all records that are parked when the call begins.
             discard: settle the records without delivering them.
             replay: the records of this named replay, instead of the live ones.
+            timeout: the time limit of the whole call, or of each request if you list the places yourself.
+                Without it, each request has the client's default.
+            on_progress: is called with the number of affected records and the expected total. The total is
+                None while the call still looks for the records.
 
         Returns:
-            The number of parked records that were affected. It may be too low if the client had to retry the
-            call.
+            The number of parked records that were affected. If a broker's answer was lost, the number may be
+            too low, and the call logs a warning.
 
         Raises:
             UnknownGroupError, UnknownTopicError, UnknownPartitionError: the group, topic or partition does
                 not exist.
+            HoldfastError: the call was interrupted. If it had done a part, ``metadata["left"]`` counts the
+                remaining records, and ``metadata["restored"]`` or ``metadata["discarded"]`` the others.
         """
         places = snapshot(places)
         await check_replay_exists(self._connected, replay, timeout)
+        request = groups_pb2.RestoreRequest(group=group, discard=discard, replay=replay)
+        if places is not None and not isinstance(places, FailedPlaces):
+            named = [to_place(place) for place in places]
+            return await restore(self._connected, request, named, lambda: timeout, on_progress)
+        time_left = shared_timeout(timeout)
         if places is None:
-            return await self._restore(group, [], discard, replay, timeout)
-        named = [to_place(place) for place in places]
-        restored = 0
-        for at in range(0, len(named), _PAGE):
-            restored += await self._restore(group, named[at : at + _PAGE], discard, replay, timeout)
-        return restored
+            if on_progress is not None:
+                on_progress(0, None)
+            parked = groups_pb2.ListRetriesRequest(group=group, parked_only=True, replay=replay)
+            places = await list_places(self._connected, parked, time_left, None, None)
+        return await restore(self._connected, request, places, time_left, on_progress)
 
     @deprecated("use restore_parked; this call does not restore a backup", category=None)
     async def restore(
@@ -352,19 +382,3 @@ class GroupCalls(Calls):
         group = await self._connected.call(Groups.PutGroup, request, timeout)
         log_warnings(name, group.warnings)
         return from_group(group)
-
-    async def _restore(
-        self,
-        group: str,
-        places: list[groups_pb2.RetryPlace],
-        discard: bool,
-        replay: str | None,
-        timeout: Duration | None,
-    ) -> int:
-        request = groups_pb2.RestoreRequest(group=group, places=places, discard=discard, replay=replay)
-        answer = await self._connected.call(Groups.Restore, request, timeout)
-        if answer.filtered:
-            logger.warning(
-                "group %s: its filter has skipped %d of the restored records", group, answer.filtered
-            )
-        return answer.records

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Literal
 
 from holdfast.client.calls.base import Calls
+from holdfast.client.calls.failed_record_requests import resolve
+from holdfast.client.model.failed_places import FailedPlaces
 from holdfast.client.model.groups import RecordPlace, Resolved, RetryingRecord, to_place
 from holdfast.client.model.monitoring import StuckRecord
 from holdfast.client.model.times import Duration
@@ -19,7 +20,6 @@ from holdfast.text.places import parse_place
 from holdfast.v1 import bus_pb2, groups_pb2
 from holdfast.v1.methods import EventBus, Groups
 
-_MAX_MORE = 250
 #: One transaction skips at most this many records, because it can settle only 4,096 runs of offsets.
 _MAX_SKIPPED = 4_000
 
@@ -87,36 +87,34 @@ class ResolvingCalls(Calls):
     async def resolve_records(
         self,
         group: str,
-        records: Iterable[RetryingRecord],
+        records: Iterable[RetryingRecord] | FailedPlaces,
         action: Literal["retry", "dead-letter", "discard"],
         *,
         replay: str | None = None,
         timeout: Duration | None = None,
+        on_progress: Callable[[int, int | None], object] | None = None,
     ) -> list[Resolved]:
-        """Apply ``action`` to ``records`` from ``retries``, skipping settled ones. The call is not atomic.
+        """Apply ``action`` to ``records`` from ``retries`` or ``failed_places``, skipping settled ones.
+
+        The call is not atomic. The action "retry" also skips a record that has failed again since
+        ``failed_places`` began.
 
         Args:
             replay: act on the records in this named replay of the group.
             timeout: the time limit of each request, which covers up to 251 records.
+            on_progress: is called with the number of resolved records and the expected total.
+
+        Raises:
+            HoldfastError: the call was interrupted. If it had done a part, ``metadata["resolved"]`` and
+                ``metadata["left"]`` count the records.
         """
         resolution = "RESOLUTION_" + action.upper().replace("-", "_")
         if resolution not in groups_pb2.Resolution.DESCRIPTOR.values_by_name:
             raise InvalidArgumentError(f"action is 'retry', 'dead-letter' or 'discard', not {action!r}")
-        places, done = sorted({(it.topic, it.partition, it.offset) for it in records}), list[Resolved]()
-        while places:
-            first = places.pop(0)
-            ask = groups_pb2.ResolveRecordRequest(
-                group=group, place=to_place(first), resolution=resolution, replay=replay
-            )
-            ask.more_offsets.extend(it[2] for it in places[:_MAX_MORE] if it[:2] == first[:2])
-            with suppress(AlreadySettledError):
-                answer = await self._connected.call(Groups.ResolveRecord, ask, timeout)
-                done += [
-                    Resolved(member or None, answer.has_unknown_holders)
-                    for member in (answer.member, *answer.more_members)
-                ]
-                del places[: len(answer.more_members)]
-        return done
+        if not isinstance(records, FailedPlaces):
+            records = FailedPlaces(sorted({(it.topic, it.partition, it.offset) for it in records}))
+        request = groups_pb2.ResolveRecordRequest(group=group, resolution=resolution, replay=replay)
+        return await resolve(self._connected, request, records, timeout, on_progress)
 
     async def skip_records(self, group: str, topic: str, partition: int, offsets: Iterable[int]) -> None:
         """Settle records of a group without delivering them. After an error, some may already be settled.

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
+
 from fastapi import Response
 from fastapi.responses import RedirectResponse
 
+from holdfast.text.sizes import counted
 from holdfast.web.pages.wording import link
 
 #: A URL names one of these messages and never carries text, so a link cannot put words on a page.
@@ -37,6 +41,14 @@ DONE = {
     "cancelled": "The named replay was cancelled.",
     "withdrawn": "The delayed record was cancelled.",
 }
+
+
+def message_of(query: Mapping[str, str]) -> str | None:
+    """Return the message that a URL names, with the number of affected records if the URL has one."""
+    message, count = DONE.get(query.get("done", "")), query.get("count", "")
+    if message and re.fullmatch("[0-9]{1,18}", count):
+        return f"{message} The action took {counted(int(count), 'record')}."
+    return message
 
 
 def finish(done: str, *path: object, **query: object) -> Response:

@@ -136,8 +136,9 @@ async def dead_letter(
 @router.get("/{topic}/redrive")
 async def confirm_redrive(request: Request, bus: Bus, topic: str, form: Form) -> Response:
     """Show what a redrive would do, and ask."""
-    chosen = _filter_of(_until_now(form))
+    chosen, began = _filter_of(form), datetime.now(UTC)
     result = await bus.redrive_dead_letters(topic, chosen, force=bool(form["force"]), dry_run=True)
+    _end_filter(form, result.until or began)
     form |= {
         "limit": str(result.matched - result.refused),
         "rate": "" if chosen.offsets else str(_FIRST_RATE),
@@ -163,7 +164,9 @@ async def redrive_command(topic: str, form: Form) -> Response:
 @router.get("/{topic}/discard")
 async def confirm_discard(request: Request, bus: Bus, topic: str, form: Form) -> Response:
     """Show what a discard would do, and ask."""
-    result = await bus.discard_dead_letters(topic, _filter_of(_until_now(form)), dry_run=True)
+    began = datetime.now(UTC)
+    result = await bus.discard_dead_letters(topic, _filter_of(form), dry_run=True)
+    _end_filter(form, result.until or began)
     previews = await read_previews(bus, [(topic, it.partition, it.offset) for it in result.sample])
     return page(
         request, "discard.html", previews=previews, topic=topic, filter=_filter_fields(form), result=result
@@ -188,7 +191,9 @@ async def redrive(bus: Bus, topic: str, form: Form) -> Response:
 async def discard(bus: Bus, topic: str, form: Form) -> Response:
     """Discard the dead letters that the dry run has shown."""
     result = await bus.discard_dead_letters(topic, _filter_of(form), limit=_limit(form))
-    return finish("dropped" if result.discarded else "unchanged", "dead-letters", topic)
+    return finish(
+        "dropped" if result.discarded else "unchanged", "dead-letters", topic, count=result.discarded or None
+    )
 
 
 async def _may_manage(bus: Client, topic: str, group: str) -> bool:
@@ -197,11 +202,13 @@ async def _may_manage(bus: Client, topic: str, group: str) -> bool:
     )
 
 
-def _until_now(form: Fields) -> Fields:
-    """End the filter now, so that the action leaves out what arrives while the person reads the dry run."""
+def _end_filter(form: Fields, until: datetime) -> None:
+    """End the filter at the dry run, so that the action leaves out what arrives while the person reads it.
+
+    Brokers up to release 1.3 name no time, so the callers then pass the time of the console's own clock.
+    """
     if not form["offset"]:
-        form["until"] = datetime.now(UTC).isoformat().replace("+00:00", "Z")
-    return form
+        form["until"] = until.isoformat().replace("+00:00", "Z")
 
 
 def _filter_fields(form: Fields) -> dict[str, str]:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import islice
 from typing import Any, Literal
 
 from fastapi import APIRouter, Request, Response
 
-from holdfast import Client
+from holdfast import Client, RetryingRecord
 from holdfast.errors import AlreadySettledError, FailedPreconditionError, HoldfastError
 from holdfast.operations.checkup import explain_waits
 from holdfast.operations.delayed_of_group import delayed_of_group, retrying_queues
@@ -25,7 +26,7 @@ from holdfast.web.pages.plots import group_plots
 from holdfast.web.pages.previews import read_previews
 from holdfast.web.pages.rendering import attempt, page
 from holdfast.web.pages.rights import may, may_cancel_in, may_read_letters
-from holdfast.web.pages.stuck_tables import place_of, tables_of
+from holdfast.web.pages.stuck_tables import tables_of
 from holdfast.web.pages.topics import PAGE_SIZE
 from holdfast.web.visitors import Bus
 
@@ -152,10 +153,17 @@ async def resolve_record(bus: Bus, name: str, action: Action, form: Form) -> Res
 async def confirm_for_error(request: Request, bus: Bus, name: str, action: Action, form: Form) -> Response:
     """Count the records of one error, and ask before acting on them."""
     _check_shown(form["error"], action)
-    records = [it for it in await bus.retries(name) if pattern_of(it) == form["error"]]
-    until = max((epoch_us(it.first_failed_at) for it in records), default=0)
+    until = 0
+
+    def has_error(record: RetryingRecord) -> bool:
+        nonlocal until
+        if matches := pattern_of(record) == form["error"]:
+            until = max(until, epoch_us(record.first_failed_at))
+        return matches
+
+    records = await bus.failed_places(name, keep=has_error)
     chosen = {"error": form["error"], "until": until}
-    previews = await read_previews(bus, [place_of(it) for it in records[:_MAX_STUCK]])
+    previews = await read_previews(bus, list(islice(records, _MAX_STUCK)))
     return page(
         request,
         "by_error.html",
@@ -172,10 +180,13 @@ async def resolve_error(bus: Bus, name: str, action: Action, form: Form) -> Resp
     """Act on the records of one error, except those that began to fail after the question."""
     _check_shown(form["error"], action)
     until = form.whole("until", 10**18) or 0
-    records = [it for it in await bus.retries(name) if epoch_us(it.first_failed_at) <= until]
-    done = await bus.resolve_records(name, [it for it in records if pattern_of(it) == form["error"]], action)
+    records = await bus.failed_places(
+        name, keep=lambda it: epoch_us(it.first_failed_at) <= until and pattern_of(it) == form["error"]
+    )
+    done = await bus.resolve_records(name, records, action)
     held = action != "retry" and any(it.held_by for it in done)
-    return finish("all-held" if held else f"all-{action}" if done else "unchanged", "groups", name)
+    message = "all-held" if held else f"all-{action}" if done else "unchanged"
+    return finish(message, "groups", name, count=len(done) or None)
 
 
 def _check_shown(pattern: str, action: Action) -> None:

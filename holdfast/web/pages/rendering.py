@@ -19,7 +19,7 @@ from holdfast.text.shell import command
 from holdfast.text.sizes import counted, human_bytes
 from holdfast.text.task_calls import task_in
 from holdfast.web.pages import wording
-from holdfast.web.pages.actions import DONE
+from holdfast.web.pages.actions import message_of
 from holdfast.web.prefix import prefix_addresses
 
 _T = TypeVar("_T")
@@ -68,7 +68,7 @@ def page(request: Request, template: str, status: int = 200, **context: Any) -> 
         "visitor": getattr(request.state, "visitor", None),
         "secure": request.app.state.settings.tls,
         "endpoints": ",".join(request.app.state.settings.endpoints),
-        "done": DONE.get(request.query_params.get("done", "")),
+        "done": message_of(request.query_params),
     }
     return HTMLResponse(fragment(template, **shared, **context), status)
 

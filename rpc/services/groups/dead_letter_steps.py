@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from functools import partial
+from itertools import islice
 
 from holdfast.cluster.delivery.dead_letters.redrive import (
     Filter,
     Found,
     Page,
+    first_listed,
     read_page,
     still_listed,
     still_stored,
@@ -45,6 +47,8 @@ _STEP_SECONDS = 30.0
 #: The pause between two tries doubles from the first value up to the second.
 _PAUSES = (0.02, 1.0)
 _MAX_OFFSETS = 10_000
+#: Decoding this many letters takes 2 to 4 ms. A publish needs several rounds of the loop, and waits in each.
+_DECODED_IN_A_STEP = 20
 
 #: Builds the operation that takes some letters off the list, and returns it with its batches.
 Build = Callable[[Sequence[Found]], tuple[log_pb2.Op, list[bytes]]]
@@ -79,6 +83,10 @@ class Scan:
         access: says which letters the call covers.
         reveals: the caller gets the content of the letters.
 
+    Attributes:
+        until_us: all letters that the scan covers are older than this time, and later letters are not.
+        unexamined: at most this many letters follow those that ``pages`` has yielded.
+
     Raises:
         InvalidArgumentError: a filter that makes no sense.
         UnknownTopicError, UnknownPartitionError: there is nothing to read.
@@ -102,20 +110,26 @@ class Scan:
         self._reveals = reveals or self._filter.reads_content
         _check_filter(self._filter, topic)
         self._spans: list[tuple[PartitionRef, int, int]] = []
-        only = self._filter.partition
+        only, newest_us = self._filter.partition, 0
         for number in range(topic.partitions) if only is None else (only,):
             state = partitions.read_state(reader, topic.id, number)
             if state is None:
                 raise _gone(topic.name)
-            first, end = 0, state.next_offset
-            if self._filter.offsets:
-                first, end = min(self._filter.offsets), min(end, max(self._filter.offsets) + 1)
-            self._spans.append((PartitionRef(topic.name, topic.id, number), first, end))
+            ref = PartitionRef(topic.name, topic.id, number)
+            first, end = first_listed(reader, ref, state), state.next_offset
+            if offsets := self._filter.offsets:
+                first, end = max(first, min(offsets)), min(end, max(offsets) + 1)
+            self._spans.append((ref, first, end))
+            newest_us = max(newest_us, state.last_append_us)
+        # A filter must end after its start, even if all letters are older than that.
+        end_us = max(newest_us, wanted.from_us) + 1
+        self.until_us = min(end_us, wanted.to_us or end_us)
+        self.unexamined = sum(max(end - first, 0) for _, first, end in self._spans)
 
     async def pages(
         self, max_records: int, max_bytes: int, piece: int = 0
     ) -> AsyncGenerator[list[Found], None]:
-        """Yield the matching dead letters in bounded pages, by partition and offset.
+        """Yield the matching dead letters in bounded pages, by partition and offset. A page may be empty.
 
         Args:
             piece: split each page that was read into pieces of this many letters; 0: do not split.
@@ -129,17 +143,26 @@ class Scan:
             at = first
             while at < end:
                 page = await self._bridge.read_repaired(
-                    lambda ref=ref, at=at, end=end: self._read(ref, at, end, max_records, max_bytes),  # type: ignore[misc]
-                    CALL_SECONDS,
+                    partial(self._read, ref, at, end, max_records, max_bytes), CALL_SECONDS
                 )
-                found = await self._select(page.found)
+                found = await self._decode(page)
+                reached = min(page.next_offset, end) if page.next_offset > at else end
+                self.unexamined -= reached - at - len(found)
                 size = piece or max_records
-                for begin in range(0, len(found), size):
-                    yield found[begin : begin + size]
-                if page.next_offset <= at:
-                    break
-                at = page.next_offset
-                await asyncio.sleep(0)  # A long list must not block the event loop.
+                for begin in range(0, len(found) or 1, size):
+                    self.unexamined -= len(part := found[begin : begin + size])
+                    yield part
+                at = reached
+
+    async def _decode(self, page: Page) -> list[Found]:
+        """Return a page's matching letters, and let other tasks run before and after every few letters."""
+        found: list[Found] = []
+        letters = page.letters()
+        await asyncio.sleep(0)
+        while step := list(islice(letters, _DECODED_IN_A_STEP)):
+            found += await self._select(step)
+            await asyncio.sleep(0)
+        return found
 
     async def _select(self, page: Sequence[Found]) -> list[Found]:
         found = [each for each in page if self._access.covers(each.letter) and self._filter.fits_place(each)]

@@ -38,9 +38,9 @@ MIN_RATE = 1 / 86_400
 
 #: These limit the records of a step, and the bytes of a step or a page. A single record may be larger.
 _REDRIVE_STEP = 100
-_DISCARD_STEP = 1_000
+_DISCARD_STEP = 500
 _STEP_BYTES = 1 << 20
-_PAGE_RECORDS = 500
+_PAGE_RECORDS = 200
 _PAGE_BYTES = 256 << 10
 #: A dry run shows this many dead letters.
 _SAMPLE = 10
@@ -74,7 +74,8 @@ class DeadLetterService(Service):
             left = request.limit or (1 << 64)
             async with aclosing(scan.pages(min(_PAGE_RECORDS, left), _PAGE_BYTES)) as pages:
                 async for page in pages:
-                    found = page[:left]
+                    if not (found := page[:left]):
+                        continue
                     left -= len(found)
                     letters = [to_message(request.topic, each, brief=request.brief) for each in found]
                     message = groups_pb2.DeadLetterPage(letters=letters)
@@ -116,14 +117,17 @@ class DeadLetterService(Service):
             progress = plan.progress
             left = request.limit or (1 << 64)
             # A slow redrive takes small steps, so that its records do not come in bursts.
-            size = max(1, min(_REDRIVE_STEP, int(rate) // 10))
+            size = 0 if request.dry_run else max(1, min(_REDRIVE_STEP, int(rate) // 10))
             spacing = Rate()
             async with aclosing(scan.pages(_REDRIVE_STEP, _STEP_BYTES, size)) as pages:
                 async for page in pages:
                     chosen = await plan.choose(page, left)
+                    waiting = len(chosen)
                     if request.dry_run:
                         left -= len(chosen)
                         _show(progress, topic.name, [each for each in chosen if access.shows(each.letter)])
+                        if _note_scan(progress, scan, left):
+                            yield progress
                     for step in () if request.dry_run else cut(chosen, plan.max_records, _STEP_BYTES):
                         admitted = await plan.admit(step)
                         await self._time.sleep(spacing.take(len(admitted) / rate, self._time.now()))
@@ -133,9 +137,12 @@ class DeadLetterService(Service):
                         if taken.error is not None:
                             plan.refuse(taken.refused, taken.error)
                         self._emit_taken(topic.name, "redriven", taken.found)
+                        waiting -= len(step)
+                        _note_scan(progress, scan, left, waiting)
                         yield progress
                     if left <= 0:
                         break
+            _note_scan(progress, scan, 0)
             progress.done = True
             yield progress
 
@@ -171,7 +178,7 @@ class DeadLetterService(Service):
             async with aclosing(scan.pages(_DISCARD_STEP, _STEP_BYTES)) as pages:
                 async for page in pages:
                     chosen = [each for each in page if takes_all or each.letter.death.group][:left]
-                    if not chosen:
+                    if not (chosen or request.dry_run):
                         continue
                     progress.matched += len(chosen)
                     if request.dry_run:
@@ -184,9 +191,11 @@ class DeadLetterService(Service):
                         left -= taken.records
                         progress.discarded += taken.records
                         self._emit_taken(topic.name, "discarded", taken.found)
+                    if _note_scan(progress, scan, left) or not request.dry_run:
                         yield progress
                     if left <= 0:
                         break
+            _note_scan(progress, scan, 0)
             progress.done = True
             yield progress
 
@@ -293,6 +302,19 @@ def _traced(found: Found) -> TracedLetter | None:
     death = letter.death
     origin = death.topic, death.partition, death.offset
     return TracedLetter(context, found.partition, found.offset, death.group, origin, letter.redrives)
+
+
+def _note_scan(
+    progress: groups_pb2.RedriveProgress | groups_pb2.DiscardProgress, scan: Scan, left: int, waiting: int = 0
+) -> bool:
+    """Write into ``progress`` how far a scan is, and tell whether anything is left to examine.
+
+    Args:
+        left: the call's limit allows this many more letters.
+        waiting: this many letters are chosen already, and wait for their step.
+    """
+    progress.scan.until_us, progress.scan.unexamined = scan.until_us, min(scan.unexamined + waiting, left)
+    return progress.scan.unexamined > 0
 
 
 def _show(

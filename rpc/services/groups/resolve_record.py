@@ -7,6 +7,7 @@ or acknowledged. So the log alone decides between an operator and a member that 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 
 from holdfast.cluster.delivery.dead_letters.maker import DeadLetterMaker
@@ -22,6 +23,7 @@ from holdfast.cluster.names import check_name
 from holdfast.cluster.state.group_positions import floors_of
 from holdfast.cluster.state.group_view import definition_of
 from holdfast.cluster.state.replay_view import find_replay
+from holdfast.common.offset_runs import runs_of
 from holdfast.conditions.deletions import is_from_erase
 from holdfast.errors import (
     AlreadySettledError,
@@ -36,7 +38,7 @@ from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.find_record import holding_member
-from holdfast.rpc.services.groups.retries import find_place, stored_group
+from holdfast.rpc.services.groups.retries import find_place, has_failed_in, stored_group, times_since
 from holdfast.storage import flow_keys, flows, groups, partitions, retries, topics
 from holdfast.storage.groups import GroupRow
 from holdfast.storage.port import Reader
@@ -53,7 +55,7 @@ _ACTIONS = {
 _GIVEN_UP = "given up by an operator"
 #: These limit one operation: its records after the first, the bytes of its dead letters, and the seconds
 #: spent on planning it.
-_MAX_MORE, _MAX_BYTES, _MAX_SECONDS = 250, 512 << 10, 0.1
+_MAX_MORE, _MAX_BYTES, _MAX_SECONDS = 250, 512 << 10, 0.02
 
 
 @dataclass(slots=True)
@@ -66,6 +68,18 @@ class _Plan:
     cache: BatchCache
     batches: tuple[bytes, ...] = ()
     died: RecordsDied | None = None
+
+
+def _joined(plans: dict[int, _Plan]) -> log_pb2.SettleOp:
+    """Add the further records of a partition to the operation of the first, and return that operation."""
+    op, *others = (plan.op for plan in plans.values())
+    flow = op.flows[0]
+    if flow.runs:
+        flow.base, flow.runs[:] = runs_of(list(plans))
+    for other in others:
+        flow.retries.extend(other.flows[0].retries)
+        op.dead.extend(other.dead)
+    return op
 
 
 def _event(request: groups_pb2.ResolveRecordRequest) -> AuditEvent:
@@ -138,51 +152,64 @@ class ResolveRecordService(Service):
             raise invalid("resolution", "choose to retry, dead-letter or discard the record")
         left = self._node.countdown(timeout)
         await self._bridge.barrier(timeout)
-        plan = await self._bridge.read_repaired(
-            lambda: self._plan(request, request.place.offset, BatchCache(0)), left()
+        offsets = [request.place.offset, *request.more_offsets[:_MAX_MORE]]
+        if any(offset <= last for last, offset in pairwise(offsets)):
+            raise invalid("more_offsets", "the offsets must ascend")
+        plans = await self._bridge.read_repaired(partial(self._plan_step, request, offsets), left())
+        members = ["" if plan is None else plan.member for plan in plans.values()]
+        answer = groups_pb2.ResolveRecordResponse(
+            member=members[0],
+            more_members=members[1:],
+            skipped_offsets=[offset for offset, plan in plans.items() if plan is None],
         )
-        more, is_unsure = self._extend(plan, request), self._has_unknown_holders(plan.op.group)
-        del request.more_offsets[len(more) :]  # The audit trail names only the records that are acted on.
+        taken = {offset: plan for offset, plan in plans.items() if plan is not None}
+        if not taken:
+            return answer
+        op = _joined(taken)
+        answer.has_unknown_holders = self._has_unknown_holders(op.group)
+        # The audit trail names only the records that are acted on.
+        request.place.offset, *request.more_offsets[:] = taken
+        request.skips_settled, request.as_of_us = False, 0
+        batches = [batch for plan in taken.values() for batch in plan.batches]
         try:
-            await self._node.submit(log_pb2.Op(settle=plan.op), left(), event, plan.batches)
+            await self._node.submit(log_pb2.Op(settle=op), left(), event, batches)
         except (FencedError, StaleGroupError, AlreadySettledError) as error:
-            if isinstance(error, AlreadySettledError) and not more:
+            if isinstance(error, AlreadySettledError) and list(taken) == offsets[:1]:
                 raise
             raise UnavailableError(f"the group changed at the same time ({error.message}); retry") from error
-        for each in (plan, *more):
-            if each.died is not None and self._node.logged_events is not None:
-                self._node.logged_events(each.died)
-        return groups_pb2.ResolveRecordResponse(
-            member=plan.member, more_members=[it.member for it in more], has_unknown_holders=is_unsure
-        )
+        for plan in taken.values():
+            if plan.died is not None and self._node.logged_events is not None:
+                self._node.logged_events(plan.died)
+        return answer
 
     def _has_unknown_holders(self, name: str) -> bool:
         """Tell whether a member may have records for which this leader knows no lease."""
         with self._store.read() as reader:
             return holders_of(reader, name, self._node.groups.host().live) is not Holders.KNOWN
 
-    def _extend(self, plan: _Plan, request: groups_pb2.ResolveRecordRequest) -> list[_Plan]:
-        """Add further records to the operation, so that they share one log entry."""
-        more: list[_Plan] = []
-        end, flow = self._clock.monotonic() + _MAX_SECONDS, plan.op.flows[0]
-        for last, offset in pairwise([flow.base, *request.more_offsets[:_MAX_MORE]]):
-            if offset <= last:
-                raise invalid("more_offsets", "the offsets must ascend")
+    def _plan_step(
+        self, request: groups_pb2.ResolveRecordRequest, offsets: list[int]
+    ) -> dict[int, _Plan | None]:
+        """Plan as many of the first offsets as may share one log entry. A skipped record gets None."""
+        plans: dict[int, _Plan | None] = {}
+        end, cache, size = self._clock.monotonic() + _MAX_SECONDS, BatchCache(0), 0
+        for offset in offsets:
             try:
-                other = self._plan(request, offset, plan.cache)
-            except HoldfastError:
-                break  # The caller retries from this record, and gets the error from that call.
-            batches = plan.batches + other.batches
-            if sum(map(len, batches)) > _MAX_BYTES or self._clock.monotonic() > end:
+                plan = self._plan(request, offset, cache)
+            except HoldfastError as error:
+                if isinstance(error, AlreadySettledError) and request.skips_settled:
+                    plan = None
+                elif plans:
+                    break  # The caller goes on from this record, and gets the error from that call.
+                else:
+                    raise
+            size += 0 if plan is None else sum(map(len, plan.batches))
+            if plans and (size > _MAX_BYTES or self._clock.monotonic() > end):
                 break
-            flow.runs.extend((offset - last - 1, 1) if flow.runs else ())
-            flow.retries.extend(other.op.flows[0].retries)
-            plan.op.dead.extend(other.op.dead)
-            plan.batches = batches
-            more.append(other)
-        return more
+            plans[offset] = plan
+        return plans
 
-    def _plan(self, request: groups_pb2.ResolveRecordRequest, offset: int, cache: BatchCache) -> _Plan:
+    def _plan(self, request: groups_pb2.ResolveRecordRequest, offset: int, cache: BatchCache) -> _Plan | None:
         with self._store.read() as reader:
             group = stored_group(reader, request.group, request.replay)
             topic_id, partition, _ = find_place(reader, request.place)
@@ -191,6 +218,8 @@ class ResolveRecordService(Service):
             place = RecordLocation(topic, partition, offset)
             member = holding_member(self._node, group, (topic_id, partition), offset)
             row = retries.read(reader, flow_keys.flow_key(group, topic_id, partition), offset)
+            if has_failed_in(times_since(request.as_of_us, self._bridge), row):
+                return None
             self._check_stuck(reader, request, group, place, row)
             plan = _Plan(log_pb2.SettleOp(group=group, by_operator=True), member, cache)
             fence = flows.read(reader, group, topic_id, partition).fence

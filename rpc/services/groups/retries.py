@@ -4,46 +4,59 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
+from itertools import groupby
 
 from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdict
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.names import check_name, check_replay_name
 from holdfast.cluster.state.group_view import stored, unknown_group
 from holdfast.cluster.state.replay_view import find_replay, unknown_replay
-from holdfast.cluster.state.retry_view import waiting
+from holdfast.cluster.state.retry_view import MAX_ROWS, Page, waiting
+from holdfast.common.offset_runs import runs_of
 from holdfast.common.places import PlaceById
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
+from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.node.topic_cache import unknown_topic
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.service import MAX_PAGE, check_number, page_limit
-from holdfast.storage import groups, partitions, retries, topics
+from holdfast.storage import flow_keys, groups, partitions, retries, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow, State
 from holdfast.v1 import groups_pb2, log_pb2
 
+#: One step on the event loop finds at most this many records, among at most this many rows.
+_STEP_RECORDS, _STEP_ROWS = 250, 1_000
+
 
 def _event(request: groups_pb2.RestoreRequest) -> AuditEvent:
     action = "discard parked records" if request.discard else "restore parked records"
-    return AuditEvent(action, f"group:{request.group}", request)
+    if not request.as_of_us:
+        return AuditEvent(action, f"group:{request.group}", request)
+    # The places of all parked records would flood the audit trail.
+    summary = groups_pb2.RestoreRequest(group=request.group, discard=request.discard, replay=request.replay)
+    return AuditEvent(action, f"group:{request.group}", summary)
 
 
-def _page(
-    request: groups_pb2.ListRetriesRequest, limit: int, reader: Reader
-) -> groups_pb2.ListRetriesResponse:
-    answer = groups_pb2.ListRetriesResponse()
-    group = stored_group(reader, request.group, request.replay)
-    after = find_place(reader, request.after) if request.HasField("after") else None
-    page = waiting(reader, group, after=after, limit=limit, parked_only=request.parked_only)
-    for each in page.found:
-        fill_retry(answer.retries.add(), each.topic, each.place, each.row)
-    if page.after is not None:
-        topic = topics.read(reader, page.after[0])
-        answer.next.topic = "" if topic is None else topic.name
-        answer.next.partition, answer.next.offset = page.after[1:]
-    return answer
+def _step(
+    group: str, after: PlaceById | None, limit: int, parked_only: bool, reader: Reader
+) -> tuple[Page, str]:
+    """Return the next records of a list, and the name of the topic in which the list goes on."""
+    limit = min(limit, _STEP_RECORDS)
+    page = waiting(reader, group, after=after, limit=limit, parked_only=parked_only, max_rows=_STEP_ROWS)
+    topic = None if page.after is None else topics.read(reader, page.after[0])
+    return page, "" if topic is None else topic.name
+
+
+def _not_failed_in(times: range, group: str, places: list[PlaceById], reader: Reader) -> list[PlaceById]:
+    """Return the records whose last stored failure lies outside these times."""
+    kept: list[PlaceById] = []
+    for flow, those in groupby(places, lambda place: place[:2]):
+        key = flow_keys.flow_key(group, *flow)
+        kept += [place for place in those if not has_failed_in(times, retries.read(reader, key, place[2]))]
+    return kept
 
 
 class GroupRetriesService(Service):
@@ -64,11 +77,38 @@ class GroupRetriesService(Service):
         limit = page_limit(request.limit)
         await self._bridge.barrier(timeout)
         await self._policy.catch_up()
-        answer = await self._node.loading.look_up(partial(_page, request, limit))
-        for retry in answer.retries:
-            if not self._policy.shows(Need("consume", "topic", retry.place.topic)):
-                hide_errors(retry)
+        answer = groups_pb2.ListRetriesResponse(as_of_us=_log_time_us(self._bridge))
+        with self._store.read() as reader:
+            group = stored_group(reader, request.group, request.replay)
+            after = find_place(reader, request.after) if request.HasField("after") else None
+        for _ in range(MAX_ROWS // _STEP_ROWS):
+            step = partial(_step, group, after, limit - len(answer.retries), request.parked_only)
+            page, next_topic = await self._node.loading.look_up(step)
+            self._add_retries(answer, request, page)
+            if (after := page.after) is None:
+                return answer
+            if len(answer.retries) == limit:
+                break
+            await asyncio.sleep(0)
+        assert after is not None
+        answer.next.topic = next_topic
+        answer.next.partition, answer.next.offset = after[1:]
         return answer
+
+    def _add_retries(
+        self, answer: groups_pb2.ListRetriesResponse, request: groups_pb2.ListRetriesRequest, page: Page
+    ) -> None:
+        since = times_since(request.as_of_us, self._bridge)
+        for topic, place, row in page.found:
+            if row.first_failed_us in since:
+                continue
+            retry = answer.retries.add()
+            if request.places_only:
+                retry.place.topic, retry.place.partition, retry.place.offset = topic, *place[1:]
+                continue
+            fill_retry(retry, topic, place, row)
+            if not self._policy.shows(Need("consume", "topic", topic)):
+                hide_errors(retry)
 
     @call("Groups/Restore", on_group("manage"), audit=_event)
     async def restore(
@@ -89,8 +129,12 @@ class GroupRetriesService(Service):
             group = stored_group(reader, request.group, request.replay)
             named = [find_place(reader, each) for each in request.places]
         answer = groups_pb2.RestoreResponse()
+        as_of_us = request.as_of_us or (0 if named else _log_time_us(self._bridge))
 
         async def take(places: list[PlaceById]) -> None:
+            if as_of_us:
+                since = times_since(as_of_us, self._bridge)
+                places = await self._node.loading.look_up(partial(_not_failed_in, since, group, places))
             unwanted = set(places) if request.discard else await self._filtered(group, places, timeout)
             settled = await self._restore(group, unwanted, end, event, settle=True)
             restored = await self._restore(group, set(places) - unwanted, end, event, settle=False)
@@ -102,12 +146,12 @@ class GroupRetriesService(Service):
             return answer
         after: PlaceById | None = None
         while True:
-            with self._store.read() as reader:
-                page = waiting(reader, group, after=after, limit=MAX_PAGE, parked_only=True)
+            # Only clients up to release 1.3 ask for all records in one call.
+            page, _ = await self._node.loading.look_up(partial(_step, group, after, MAX_PAGE, True))
             await take([each.place for each in page.found])
-            if page.after is None:
+            if (after := page.after) is None:
                 return answer
-            after = page.after
+            await asyncio.sleep(0)
 
     async def _filtered(self, group: str, places: list[PlaceById], timeout: float) -> set[PlaceById]:
         """Return the records for which the group's filter is false, but not those on which it fails."""
@@ -148,7 +192,8 @@ class GroupRetriesService(Service):
             by_flow.setdefault((topic_id, partition), []).append(offset)
         op = log_pb2.Op(restore=log_pb2.RestoreOp(group=group, settle=settle))
         for (topic_id, partition), offsets in by_flow.items():
-            op.restore.flows.add(topic_id=topic_id, partition=partition, base=offsets[0], runs=_runs(offsets))
+            base, runs = runs_of(offsets)
+            op.restore.flows.add(topic_id=topic_id, partition=partition, base=base, runs=runs)
         restored = 0
         while True:
             left = max(end - self._clock.monotonic(), 0.0)
@@ -156,6 +201,24 @@ class GroupRetriesService(Service):
             restored += sum(len(flow.retries) for flow in result.settle.flows)
             if not result.more:
                 return restored
+
+
+def _log_time_us(bridge: EngineBridge) -> int:
+    """Return a time that no stored failure is newer than. A TestBus stamps entries ahead of its clock."""
+    return max(bridge.stamp_us(), bridge.last_stamp_us())
+
+
+def times_since(as_of_us: int, bridge: EngineBridge) -> range:
+    """Return the times of the log that have passed since ``as_of_us``, or none if that is 0.
+
+    The range ends now, because an old row has a time in the future after the log's clock was set back.
+    """
+    return range(as_of_us + 1, _log_time_us(bridge) + 1 if as_of_us else 0)
+
+
+def has_failed_in(times: range, row: RetryRow | None) -> bool:
+    """Tell whether a record's last failure lies within these times. Only a failure with a text has a time."""
+    return row is not None and (row.errors[-1][0] if row.errors else row.first_failed_us) in times
 
 
 def stored_group(reader: Reader, group: str, replay: str) -> str:
@@ -201,16 +264,3 @@ def hide_errors(retry: groups_pb2.Retry) -> None:
     retry.traceback = ""
     for attempt in retry.errors:
         attempt.error = f"(not shown: the error text needs consume on {retry.place.topic})"
-
-
-def _runs(offsets: list[int]) -> list[int]:
-    """Encode ascending offsets as gaps and lengths, beginning at the first offset."""
-    runs: list[int] = []
-    end = offsets[0]
-    for offset in offsets:
-        if runs and offset == end:
-            runs[-1] += 1
-        else:
-            runs += (offset - end, 1)
-        end = offset + 1
-    return runs
