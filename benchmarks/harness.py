@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import statistics
 import tempfile
@@ -51,12 +50,10 @@ class Row:
         return f"{self.name:<58} {self.value:>12,.2f} {self.unit:<10} [{low:,.2f} … {high:,.2f}]"
 
 
-def report(rows: list[Row], *, as_json: bool = False) -> None:
-    """Print the table (or JSON lines) on standard output."""
+def report(rows: list[Row]) -> None:
+    """Print the table on standard output."""
     for row in rows:
-        low, high = row.spread
-        figure = {"name": row.name, "value": row.value, "unit": row.unit, "low": low, "high": high}
-        print(json.dumps(figure) if as_json else row)
+        print(row)
 
 
 def calibration(folder: Path | None = None, syncs: int = 300) -> str:

@@ -7,7 +7,9 @@ Times are PostgreSQL's commit timestamps, and every order must get exactly one i
 In each round, the systems take turns. A new worker first works off a backlog of 100 customers' orders, timed
 from its first invoice to its last. It then gets orders at random times. After the rounds, all workers idle
 for --quiet seconds and get one order each, again and again. Their statements, with BEGIN and COMMIT, are
-counted in the last quarter of each quiet time. Delays and rates are medians.
+counted in the last quarter of each quiet time. Delays and rates are medians. The delay after a quiet time
+rests on few orders, so small differences in it mean little. Holdfast's relay reaches its longest pause after
+three quiet seconds, so a longer --quiet makes it no slower.
 """
 
 from __future__ import annotations

@@ -28,11 +28,11 @@ def test_every_benchmark_is_listed():
 
 def test_an_unknown_name_is_refused_with_the_known_ones(capsys):
     with pytest.raises(SystemExit, match="2"):
-        main(["ruotes"])
-    assert "routes" in capsys.readouterr().err
+        main(["secruity"])
+    assert "security" in capsys.readouterr().err
 
 
 def test_make_lists_a_dozen_targets_and_runs_any_benchmark():
     assert len(make().splitlines()) <= 12 < len(make("help-all").splitlines())
     assert "-m benchmarks compare --quick" in make("-n", "bench", "BENCH_ARGS=--quick")
-    assert "-m benchmarks idle-groups" in make("-n", "bench-idle-groups")
+    assert "-m benchmarks web-process" in make("-n", "bench-web-process")

@@ -19,8 +19,6 @@ PARTS = {
     "service": ["--only", "tutorial", "batched"],
     "receive": ["--alone", "--only", "1x1", "8x10"],
     "fleet": ["--alone"],
-    "growth": ["--only=partitions", "--seconds=0.05"],
-    "costly-conditions": ["--only=small lists"],
 }
 
 
@@ -28,7 +26,7 @@ PARTS = {
 @pytest.mark.not_with_secure("benchmarks choose their own security")
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_each_benchmark_prints_figures(name, request):
-    if name in ("check", "delivery"):
+    if name == "check":
         request.getfixturevalue("released_tree")
     command = [sys.executable, "-m", "benchmarks", name, "--quick", *PARTS.get(name, ())]
     assert re.search(r"\d", subprocess.check_output(command, cwd=ROOT, text=True))

@@ -1,3 +1,0 @@
-from benchmarks.growth.command import main
-
-raise SystemExit(main())
