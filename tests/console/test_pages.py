@@ -539,6 +539,26 @@ async def test_postponed_records_look_like_waits_and_failures_do_not(shop, error
         assert (sign in page) != fails, sign
 
 
+async def test_counts_from_a_sample_of_the_retries_are_lower_bounds(shop, monkeypatch):
+    monkeypatch.setattr("holdfast.web.pages.groups._MAX_GATHERED", 4)
+    monkeypatch.setattr("holdfast.web.pages.groups._MAX_STUCK", 1)
+
+    @shop.test.subscriber("orders", group="g", ordering="none")
+    async def work(value: int) -> None:
+        raise holdfast.ParkRecord(600, "quiet hours") if value < 4 else holdfast.ParkRecord(None, "bad")
+
+    await shop.bus.publish_many("orders", range(4))
+    await shop.test.advance(1)
+    page = words(await get(shop, "/groups/g"))
+    assert ("Postponed 4 by their handlers" in page, "at least 4" in page.lower()) == (True, False)
+    await shop.bus.publish_many("orders", range(4, 9))
+    await shop.test.advance(1)
+    page = words(await get(shop, "/groups/g"))
+    assert "Retries 9 at least 4 postponed, 9 parked" in page
+    assert "At least 4 postponed records" in page
+    assert "These tables cover only 5 of 9 records" in page
+
+
 async def test_only_the_options_that_differ_from_their_defaults_are_unfolded(shop):
     await shop.bus.create_group("g", GroupDefinition(topics="orders", ordering="none", fair_by="tenant"))
     page = await get(shop, "/groups/g")

@@ -83,6 +83,7 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
     )
     in_flight = await attempt(bus.records_in_flight(name)) if info.paused_at else None
     names = {member.id: member.name or member.id for member in info.members}
+    retrying = sum(lag.retrying for lag in lags)
     dead_topic = info.definition and info.definition.dead_letter
     return page(
         request,
@@ -98,7 +99,7 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         plots=[] if isinstance(activity, HoldfastError) else group_plots(activity.group_samples),
         stuck=stuck,
         retries=retries,
-        max_gathered=_MAX_GATHERED,
+        is_sample=isinstance(retries, list) and _MAX_GATHERED == len(retries) < retrying,
         max_stuck=_MAX_STUCK,
         tables=tables,
         previews=previews,
