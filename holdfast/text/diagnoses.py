@@ -277,6 +277,8 @@ def _cause(found: _Diagnosis, fair_by: str | None) -> tuple[str, str]:
             return f"{wait}, but the workers have paused", "if that is not intended, check their logs"
         case "delivery":
             return f"{wait}, although slots are free", "if this lasts, check the brokers and the network"
+        case "loading":
+            return f"{wait} while the leader loads the group's retries", "the load ends by itself"
         case "leader":
             return (
                 f"{wait}, and the leader cannot keep up",

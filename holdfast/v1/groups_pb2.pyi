@@ -79,6 +79,7 @@ class Bottleneck(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOTTLENECK_LEADER: _ClassVar[Bottleneck]
     BOTTLENECK_RECEIVER_LIMIT: _ClassVar[Bottleneck]
     BOTTLENECK_POSTPONING: _ClassVar[Bottleneck]
+    BOTTLENECK_LOADING: _ClassVar[Bottleneck]
 RESOLUTION_UNSPECIFIED: Resolution
 RESOLUTION_RETRY: Resolution
 RESOLUTION_DEAD_LETTER: Resolution
@@ -132,6 +133,7 @@ BOTTLENECK_PAUSED: Bottleneck
 BOTTLENECK_LEADER: Bottleneck
 BOTTLENECK_RECEIVER_LIMIT: Bottleneck
 BOTTLENECK_POSTPONING: Bottleneck
+BOTTLENECK_LOADING: Bottleneck
 
 class Group(_message.Message):
     __slots__ = ("name", "definition", "generation", "implicit", "created_at_us", "members", "partitions", "filter_errors", "missed", "missed_records", "redeliveries", "revision", "dropped_topics", "position", "warnings", "skipped_letters", "paused_at_us")

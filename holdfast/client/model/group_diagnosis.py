@@ -27,6 +27,7 @@ Bottleneck: TypeAlias = Literal[
     "leader",
     "receiver limit",
     "postponing",
+    "loading",
     "unknown",
 ]
 RecordStatus: TypeAlias = Literal["running", "waiting", "retrying", "stuck"]
@@ -85,6 +86,7 @@ class GroupDiagnosis:
             * "leader": the leader cannot keep up, because its event loop is saturated.
             * "receiver limit": callers of ``receive`` have reached ``delivery.max_receivers_per_group``.
             * "postponing": most of the latest calls have postponed or parked their records.
+            * "loading": the leader is loading the group's retries, and the members wait for that.
             * "unknown": the broker is of a later release.
         lag: the number of unsettled records.
         waiting: the unsettled records that no handler is working on, including prefetched ones.
@@ -189,6 +191,7 @@ _BOTTLENECKS: dict[int, Bottleneck] = {
     groups_pb2.BOTTLENECK_LEADER: "leader",
     groups_pb2.BOTTLENECK_RECEIVER_LIMIT: "receiver limit",
     groups_pb2.BOTTLENECK_POSTPONING: "postponing",
+    groups_pb2.BOTTLENECK_LOADING: "loading",
 }
 RECORD_STATUSES: dict[int, RecordStatus] = {
     groups_pb2.RECORD_STATUS_RUNNING: "running",

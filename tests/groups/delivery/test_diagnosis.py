@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.errors import UnknownGroupError
 from holdfast.v1 import bus_pb2
 from holdfast.v1.groups_pb2 import Bottleneck, Diagnosis
@@ -243,6 +244,21 @@ def test_a_failed_record_that_blocks_others_is_the_bottleneck(ordering, kind):
     world.advance(1)
     found = look(world)
     assert (found.bottleneck, place(found)) == (Bottleneck.BOTTLENECK_RECORD, ("t", 0, 0))
+
+
+def test_members_that_wait_for_a_load_are_not_reported_as_missing():
+    world = World({"t": 1}, None, DeliverySettings(retries_per_step=1, step_pause=1.0))
+    client = Client(world, "a", definition=definition(ordering=NONE), credits=9)
+    world.publish("t", 0, *[b""] * 4)
+    world.run()
+    for at in list(client.handed):
+        client.nack(at, bus_pb2.NACK_KIND_PARK)
+    world.settle_down()
+    world.lead()
+    client.connect()
+    assert (cause(world), look(world).lag, look(world).stuck) == ("LOADING", 4, 4)
+    world.advance(8)
+    assert cause(world) == "RECORD"
 
 
 def test_members_ask_for_no_records():
