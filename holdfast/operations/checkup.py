@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
@@ -91,6 +91,7 @@ class Checkup:
     notes: Sequence[Finding] = ()
     #: These sentences say where the findings rest on old or partial figures.
     caveats: Sequence[str] = ()
+    diagnoses: Sequence[GroupDiagnosis] = ()
 
 
 async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: float | None = None) -> Checkup:
@@ -191,7 +192,19 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     at_risk = findings.groups_at_risk(failing) if isinstance(failing, Summary) else frozenset()
     recent = tuple((name, since) for name, since in pauses.items() if now - since <= LONG_PAUSE)
     return Checkup(
-        found, health, activity, behind, space, expiry, on_time, at_risk, recent, uncompared, notes, caveats
+        found,
+        health,
+        activity,
+        behind,
+        space,
+        expiry,
+        on_time,
+        at_risk,
+        recent,
+        uncompared,
+        notes,
+        caveats,
+        list(diagnoses.values()),
     )
 
 
@@ -202,13 +215,16 @@ class Waits(NamedTuple):
     rate_limited: frozenset[str] = frozenset()
 
 
-async def explain_waits(bus: Client, groups: Sequence[GroupSummary]) -> Waits:
-    """Find the harmless reasons for which the records of these groups wait."""
+async def explain_waits(
+    bus: Client, groups: Sequence[GroupSummary], known: Iterable[GroupDiagnosis] = ()
+) -> Waits:
+    """Find the harmless reasons for which the records of these groups wait. Reuse the ``known`` diagnoses."""
     waiting = [it.name for it in groups if _has_waited(it, _HELD_BACK_AFTER)]
+    found = {it.group: it for it in known if it.group in waiting}
     try:
         # The diagnoses need a leader but the summary does not, so a timeout keeps the list available.
         async with asyncio.timeout(_DIAGNOSES_SECONDS):
-            found = await _Checks(bus, None).diagnoses(waiting)
+            found |= await _Checks(bus, None).diagnoses([name for name in waiting if name not in found])
     except TimeoutError:
         return Waits()
     return Waits(

@@ -680,6 +680,15 @@ async def test_the_overview_warns_before_retries_pause_a_partition(shop):
         assert ("(max_retrying). The partition pauses at 4." in words(await get(shop, "/"))) == warns
 
 
+async def test_the_overview_asks_for_one_diagnosis_of_a_troubled_group(shop, monkeypatch):
+    await shop.bus.publish("orders", "x")
+    (received,) = await shop.bus.receive("billing")
+    await shop.bus.settle(nacks=[Nack(received.token, "bad")])
+    monkeypatch.setattr(shop.bus, "diagnose_group", asked := AsyncMock(wraps=shop.bus.diagnose_group))
+    await get(shop, "/")
+    assert asked.await_count == 1
+
+
 async def test_missed_records_show_on_the_groups_page_and_for_a_day_in_the_overview(shop):
     await shop.bus.publish("orders", "gone")
     await shop.bus.delete_topic("orders")

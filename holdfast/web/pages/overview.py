@@ -24,7 +24,7 @@ async def overview(request: Request, bus: Bus) -> Response:
     """Show the overview. Without a leader it shows what the remaining brokers know."""
     found = await check_up(bus, limit=_MAX_OF_A_KIND)
     groups = found.behind.groups[:_GROUPS] if isinstance(found.behind, Summary) else ()
-    waits = await explain_waits(bus, groups if found.health.leader_id else ())
+    waits = await explain_waits(bus, groups if found.health.leader_id else (), found.diagnoses)
     dead_topics = [each.page[1] for each in found.findings if each.kind == "dead_letters"]
     unreadable = await unreadable_letters(bus, dead_topics if found.health.leader_id else ())
     return page(
