@@ -207,3 +207,36 @@ async def test_an_engine_that_is_created_in_the_lifespan(engine, monkeypatch):
         page.database.put(connection, "orders", OrderPlaced("ada", 5))
     await deliver_twice(page.bus)
     assert billed == [5]
+
+
+@pytest.mark.slow  # `make test` does not install Flask-SQLAlchemy.
+def test_a_flask_application_factory(engine, monkeypatch):
+    from flask import Flask
+    from flask_sqlalchemy import SQLAlchemy
+
+    db = SQLAlchemy()
+
+    class Invoice(db.Model):
+        id = sa.Column(sa.Integer, primary_key=True)
+
+    monkeypatch.setenv("FLASK_SQLALCHEMY_DATABASE_URI", str(engine.url))
+    (session_class,) = blocks("build/frameworks.md", "Flask-SQLAlchemy")
+    names = globals() | {"db": db, "Flask": Flask}
+    exec(session_class.partition("with app.app_context()")[0], names)
+    exec("".join(blocks("build/frameworks.md", "An application factory")), names)
+    page = SimpleNamespace(**names)
+
+    @page.bus.subscriber("orders", group="billing", once=page.database)
+    def bill(order: OrderPlaced, session):
+        db.session.add(Invoice())
+
+    with page.app.app_context():
+        db.create_all()
+        page.database.put(db.session, "orders", OrderPlaced("ada", 5))
+        db.session.commit()
+    with TestBus(page.bus, patience=60) as test:
+        test.create_topic("orders", idempotency_ttl="1d")
+        test.advance(10)
+    with page.app.app_context():
+        assert Invoice.query.count() == 1
+        db.engine.dispose()

@@ -33,7 +33,7 @@ async def test_a_poison_message_is_tried_five_times_and_blocks_only_its_key(clie
     assert [letter.attempts for letter in test.dead_letters("orders.dead")] == [5]
 
 
-async def test_the_policy_for_a_day_ends_after_about_24_hours(client, test):
+async def test_the_policy_for_a_day_outlasts_the_day_despite_its_jitter(client, test):
     policy = eval(blocks(PAGE, "Set the backoff")[0], {"Retry": Retry})
 
     @test.subscriber("orders", group="billing", retry=policy, dead_letter="orders.dead")
@@ -41,7 +41,7 @@ async def test_the_policy_for_a_day_ends_after_about_24_hours(client, test):
         await charge(0)
 
     await test.publish("orders", {})
-    for hours, letters in ((23, 0), (2, 1)):
+    for hours, letters in ((30, 0), (4, 1)):
         await test.advance(hours * 3_600)
         assert len(test.dead_letters("orders.dead")) == letters
 

@@ -6,6 +6,7 @@ import io
 import logging
 import re
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 
@@ -186,3 +187,51 @@ async def test_a_dependency_of_fastapi_is_not_resolved(test):
     await test.publish("orders", {})
     await test.settle()
     assert got == [dependency]
+
+
+async def test_a_handler_can_be_called_like_a_function_and_its_attempts_show_a_failure(test):
+    @test.subscriber("orders", group="billing")
+    async def bill(order: dict):
+        return order["cents"]
+
+    assert await bill({"cents": 5}) == 5
+    for order, attempts in (({"cents": 5}, [1]), ({}, [1, 1, 2])):
+        await test.publish("orders", order)
+        await test.advance(2)
+        assert test.attempts("billing") == attempts
+
+
+async def test_the_last_attempt_has_the_number_of_the_policy(test):
+    seen = []
+
+    @test.subscriber("orders", group="billing", retry=holdfast.Retry(attempts=3), dead_letter="orders.dead")
+    async def bill(order: dict, record: holdfast.Record):
+        seen.append(record.attempt)
+        raise ConnectionError("the bank is down")
+
+    await test.publish("orders", {})
+    await test.advance(10)
+    assert (seen, len(test.dead_letters("orders.dead"))) == ([1, 2, 3], 1)
+
+
+@pytest.mark.parametrize(("notes", "sent"), [(2, [(18, 2)]), (9, [(60, 8), (74, 1)])])
+async def test_a_digest_follows_the_quiet_time_or_the_deadline(client, test, notes, sent):
+    start, unsent, digests = test.clock.time(), [], []
+
+    async def times_of_unsent_notes(user):
+        return unsent
+
+    async def send_unsent_notes(user):
+        digests.append((round((test.clock.time() - start) / 60), len(unsent)))
+        unsent.clear()
+
+    (code,) = blocks("build/delays.md", "Send a digest after a quiet time")
+    rig = {"times_of_unsent_notes": times_of_unsent_notes, "send_unsent_notes": send_unsent_notes}
+    bus = SimpleNamespace(subscriber=test.subscriber, publish_later=client.publish_later)
+    await run_block(code, bus=bus, timedelta=timedelta, **rig)
+    for _ in range(notes):
+        unsent.append(test.clock.now())
+        await test.publish("notes", {"user": "ada"}, key="ada")
+        await test.advance("8m")
+    await test.advance("5m")
+    assert digests == sent

@@ -485,7 +485,8 @@ def subscriber(
         dead_letter: the topic for records that are rejected or have failed their last attempt.
         create_dead_letter: whether to create a missing dead-letter topic.
         timeout: the maximum duration of a call, in seconds, not counting its commit.
-        breaker: pauses the handler while its records keep failing.
+        breaker: pauses the handler while its records keep failing. It pauses all tenants, so use it only
+            for a service that all of them call.
         fatal: exceptions that make the record a dead letter without a retry.
         classify: a function that chooses the outcome of an exception. If it returns None, the default rules
             apply.
