@@ -192,5 +192,5 @@ async def _skipped_parked(bus: Client, moves: Sequence[Move]) -> int:
     ends = {(it.lag.topic, it.lag.partition): it.to for it in moves if it.lag.parked and it.skipped}
     if all(it.to == it.lag.end for it in moves if (it.lag.topic, it.lag.partition) in ends):
         return sum(it.lag.parked for it in moves if it.skipped)
-    parked = await bus.retries(moves[0].lag.group, parked=True)
-    return sum(each.offset < ends.get((each.topic, each.partition), 0) for each in parked)
+    parked = await bus.failed_places(moves[0].lag.group, parked=True)
+    return sum(offset < ends.get((topic, partition), 0) for topic, partition, offset in parked)

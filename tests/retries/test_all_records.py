@@ -129,7 +129,7 @@ async def test_only_a_given_timeout_limits_the_whole_restore(bus, monkeypatch, t
     monkeypatch.setattr(loop, "time", lambda: time() + passed)
     after_each(monkeypatch, CHANGES, take_eight_seconds)
     if left:
-        with pytest.raises(DeadlineExceededError, match="8 of 10 records; call again for the other 2") as it:
+        with pytest.raises(DeadlineExceededError, match="8 of 10 records; up to 2 are left") as it:
             await bus.restore_parked("g", timeout=timeout)
         assert it.value.metadata == {"restored": "8", "left": "2"}
     assert await bus.restore_parked("g") == (left or 10)
@@ -204,7 +204,7 @@ def test_an_error_says_what_is_left_and_the_command_can_be_run_again(shop, monke
 
     after_each(monkeypatch, CHANGES, refuse_second)
     said = " ".join(shop(f"group {command} g --all", status=1).err.split())
-    assert "4 of 10 records; call again for the other 6" in said
+    assert "4 of 10 records; up to 6 are left" in said
     assert json.loads(shop(f"group {command} g --all --json").out)
     assert shop.test._on_loop(parked, shop.bus._client) == []
 
@@ -223,4 +223,6 @@ def test_ctrl_c_says_what_is_left(shop, monkeypatch):
     after_each(monkeypatch, CHANGES, cancel_second)
     monkeypatch.setattr("holdfast.cli.framework.session.with_client", call)
     said = " ".join(shop("group restore g --all", status=130).err.split())
-    assert said == "interrupted: restored at least 4 of 10 records; run the command again for the other 6"
+    assert (
+        said == "interrupted: restored at least 4 of 10 records; up to 6 are left, so run the command again"
+    )

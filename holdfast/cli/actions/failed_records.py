@@ -49,6 +49,6 @@ def showing_progress(how: str) -> Iterator[Callable[[int, int | None], None]]:
         else:
             note(
                 f"interrupted: {how} at least {line.count:,} of {counted(total, 'record')}; "
-                f"run the command again for the other {total - line.count:,}"
+                f"up to {total - line.count:,} are left, so run the command again"
             )
         raise

@@ -114,7 +114,7 @@ class _Tally:
                 raise
             raise type(error)(
                 f"{error.message}; {self._how} {'at least ' * is_unsure}{self.done:,} of {records:,} "
-                f"records; call again for the other {self.left:,}",
+                f"records; up to {self.left:,} are left, so call again",
                 metadata=error.metadata | {self._how: str(self.done), "left": str(self.left)},
                 retry_after_ms=error.retry_after_ms,
             ) from error
