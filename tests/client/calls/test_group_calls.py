@@ -76,14 +76,14 @@ async def test_retries_are_fetched_in_pages() -> None:
 
 
 async def test_records_are_restored_by_pages() -> None:
-    answers = [groups_pb2.RestoreResponse(records=n) for n in (1000, 998, 5)]
+    answers = [groups_pb2.RestoreResponse(records=n) for n in (250, 248, 3)]
     bus = Asked(answers)
-    assert await bus.restore("g", (("t", 0, n) for n in range(2003)), discard=True) == 2003
-    assert [len(r.places) for r in bus.requests] == [1000, 1000, 3]
+    assert await bus.restore("g", (("t", 0, n) for n in range(503)), discard=True) == 501
+    assert [len(r.places) for r in bus.requests] == [250, 250, 3]
     assert all(r.discard for r in bus.requests)
-    bus = Asked([groups_pb2.RestoreResponse(records=7)])
+    bus = Asked([page(0, 7, more=False), groups_pb2.RestoreResponse(records=7)])
     assert await bus.restore("g") == 7
-    assert not bus.requests[0].places, "none: all that are parked"
+    assert [place.offset for place in bus.requests[1].places] == list(range(7)), "none: all that are parked"
     assert await Asked([]).restore("g", []) == 0, "no records are not all records"
 
 
