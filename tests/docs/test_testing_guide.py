@@ -63,6 +63,6 @@ async def test_a_test_bus_without_a_client_runs_an_included_handler():
     async def bill(order: dict) -> None:
         orders.append(order)
 
-    code = blocks("reference/testing.md", "With and without your client")[0]
+    code = blocks(PAGE, "With and without your client")[0]
     await run_block(code, TestBus=TestBus, bill=bill)
     assert orders == [{"cents": 1250}]
