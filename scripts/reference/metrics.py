@@ -47,7 +47,8 @@ alert `HoldfastLagLeftOut` fires, and `holdfast doctor` warns. A sum over a grou
 lower bound.
 
 Each figure of a partition is exact at the time of its scrape, however many records have failed. In a large
-cluster, [several scrapes may pass](monitoring.md#how-soon-a-new-lag-shows) before a new lag gets its series.
+cluster, [several scrapes may pass](../operate/monitoring.md#how-soon-a-new-lag-shows) before a new lag gets
+its series.
 """
 _CONSOLE = """
 ## The console

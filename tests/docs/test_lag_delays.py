@@ -11,7 +11,7 @@ from holdfast.cluster.delivery.log.lag import GROUP_EFFORT, LagReader
 from holdfast.rpc.services.monitoring import scans
 from holdfast.rpc.telemetry.lag_survey import MAX_EFFORT
 
-PAGE = (Path(__file__).parents[2] / "docs/reference/monitoring.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/operate/monitoring.md").read_text()
 ROWS = re.findall(r"^\| ([\d,]+), (none|all) behind \| (\w+) scrapes? \| (.+) \|$", PAGE, re.MULTILINE)
 NUMBERS = {"one": 1, "four": 4, "eight": 8, "36": 36}
 SECONDS = {"current": 0, "20 s old": 20, "45 s old": 45, "a minute old": 60, "eight minutes old": 480}

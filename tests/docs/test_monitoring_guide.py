@@ -23,7 +23,7 @@ def test_a_broker_accepts_the_settings(tmp_path, heading, key):
 
 
 def test_each_alert_and_metric_exists():
-    text = (DOCS / PAGE).read_text() + (DOCS / "reference/monitoring.md").read_text()
+    text = (DOCS / PAGE).read_text()
     alerts, metrics = set(re.findall(r"`(Holdfast\w+)`", text)), set(re.findall(r"\bholdfast_\w+", text))
     known = re.findall(r"`(holdfast_\w+)", (DOCS / "reference/metrics.md").read_text())
     assert {"HoldfastGroupLate"} <= alerts <= {rule["alert"] for rule in alert_rules()}

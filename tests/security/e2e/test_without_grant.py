@@ -129,8 +129,8 @@ def comparable(name, answer):
 
 def listed_in_manual():
     """Return the calls that the manual allows to each kind of caller without a grant."""
-    text = (DOCS / "reference/permissions.md").read_text().partition("## Calls without a grant")[2]
-    rows = [line for line in text.partition("\n## ")[0].splitlines() if line.startswith("| ")][1:]
+    text = (DOCS / "operate/permissions.md").read_text().partition("### Calls without a grant")[2]
+    rows = [line for line in text.partition("\n### ")[0].splitlines() if line.startswith("| ")][1:]
     allowed = {"anonymous": set(), "billing": set()}
     for row in rows:
         for who in allowed if row.startswith("| everybody") else ["billing"]:
