@@ -25,6 +25,7 @@ from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import from_rpc, is_from_broker, is_timeout, is_uncertain
 from holdfast.client.transport.slow_link import travel_seconds
+from holdfast.codec.batch_limits import MAX_KEYED_RECORDS
 from holdfast.common.priorities import parse_priority
 from holdfast.common.tasks import settle
 from holdfast.errors import (
@@ -48,8 +49,6 @@ from holdfast.v1.methods import EventBus, Topics
 _REQUEST_BYTES = 2 << 20
 #: A batch holds at most this many records, because brokers send only whole batches to readers.
 _BATCH_RECORDS = 4096
-#: Brokers accept at most this many records with idempotency keys in one request.
-_KEYED_RECORDS = 1000
 #: After this long without an answer, the appender checks whether another broker has become the leader.
 _SILENCE_SECONDS = 0.4
 #: The timeout of a small attempt. It is longer than any broker takes to answer or to report an error.
@@ -185,7 +184,7 @@ class Appender:
         """Return the index at which the request that begins with record ``at`` ends."""
         size = 0
         keyed = bool(records[at].idempotency_key)
-        most = at + _KEYED_RECORDS if keyed else len(records)
+        most = at + MAX_KEYED_RECORDS if keyed else len(records)
         for number in range(at, min(len(records), most)):
             record = records[number]
             size += len(record.value) + len(record.key or b"")

@@ -445,6 +445,10 @@ class Client(
         self._open_session().producers.forget(topic)
 
 
+#: The method as Holdfast defines it. Only this module can remember it before a program may have patched it.
+OWN_PUBLISH = Client.publish
+
+
 def connect(
     endpoints: str | Sequence[str] | None = None,
     *,

@@ -4,6 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+#: A client puts at most this many records with idempotency keys into one call. Brokers accept 1,000, but each
+#: key can change a page of their data files, and they write all pages of a call in one commit, during which
+#: they send no heartbeats.
+MAX_KEYED_RECORDS = 250
+
 
 @dataclass(frozen=True, slots=True)
 class BatchLimits:

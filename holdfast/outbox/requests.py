@@ -8,23 +8,22 @@ in one log entry, or none of them.
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
-from holdfast.client.client import Client
+from holdfast.client.client import OWN_PUBLISH, Client
 from holdfast.client.model.inputs import Key
 from holdfast.client.model.trace_headers import within
 from holdfast.client.model.types import Ack
 from holdfast.client.options import ClientOptions
-from holdfast.client.publishing.idempotent import MAX_RECORDS
+from holdfast.codec.batch_limits import MAX_KEYED_RECORDS
 from holdfast.errors import HoldfastError, InvalidArgumentError
 from holdfast.outbox.rows import Row
 
 #: These bytes allow for a row's idempotency key and its framing.
 _ROW_OVERHEAD = 300
-#: A program that overrides or patches this method has a publisher of its own, which may send a record later.
-_CLIENTS_PUBLISH = Client.publish
 
 
 class Publisher(Protocol):
@@ -53,12 +52,13 @@ def is_refusal(result: Ack | BaseException) -> bool:
 class Sender:
     """Plans and sends the requests of a relay. The relay sends a topic's requests one after another."""
 
-    def __init__(self, bus: Publisher) -> None:
+    def __init__(self, bus: Publisher, *, strict_order: bool) -> None:
         self._bus = bus
+        self._strict_order = strict_order
 
-    def plan(self, rows: list[Row], *, strict_order: bool) -> Iterator[list[Row]]:
+    def plan(self, rows: list[Row]) -> Iterator[list[Row]]:
         """Split a topic's rows into requests."""
-        takes_turns = strict_order and self._client is None
+        takes_turns = self._strict_order and self._client is None
         for turn in _in_turns(rows) if takes_turns else [rows]:
             yield from _by_size(turn, self._bus.options.batch_bytes // 2)
 
@@ -68,7 +68,10 @@ class Sender:
         That is so if a whole request is too large for a slow link or for the client's buffer, or if it is
         refused. The brokers do not say which row they refuse.
         """
-        if (client := self._client) is None or not _repeats_a_key(rows):
+        client = self._client if (repeats_a_key := _repeats_a_key(rows)) else None
+        if client is None:
+            if repeats_a_key and self._strict_order:
+                return None  # The program has patched `publish` since the request was planned.
             return await self._results([self._try_publish(row) for row in rows])
         session = client._open_session()
         room = min(session.connection.request_limit.bytes, client.options.max_buffered_bytes)
@@ -84,9 +87,13 @@ class Sender:
 
     @property
     def _client(self) -> Client | None:
-        """Return the publisher if it can keep a request whole."""
+        """Return the publisher if it can keep a request whole.
+
+        An overridden or patched ``publish`` cannot, because it may rename the topic or send a record later.
+        """
         bus = self._bus
-        if isinstance(bus, Client) and getattr(bus.publish, "__func__", None) is _CLIENTS_PUBLISH:
+        # The lookup is static, because an instrumentation's proxy passes the original's attributes on.
+        if isinstance(bus, Client) and inspect.getattr_static(bus, "publish") is OWN_PUBLISH:
             return bus
         return None
 
@@ -147,7 +154,7 @@ def _by_size(rows: Sequence[Row], most_bytes: int) -> Iterator[list[Row]]:
     total = 0
     for row in rows:
         size = _size(row) + _ROW_OVERHEAD
-        if some and (total + size > most_bytes or len(some) == MAX_RECORDS):
+        if some and (total + size > most_bytes or len(some) == MAX_KEYED_RECORDS):
             yield some
             some, total = [], 0
         some.append(row)

@@ -206,7 +206,7 @@ async def test_idempotency_keys_of_records_stored_before() -> None:
     acks = await appending.append(records)
     assert (appending.done, appending.repeated, len(acks)) == (3000, 1500, 1500)
     assert len(broker.stored) == 1500
-    assert broker.requests == 3, "brokers take 1,000 at a time"
+    assert broker.requests == 12, "a call has 250 keys, so that its commit delays no heartbeat"
     with pytest.raises(FailedPreconditionError, match="--idempotency-ttl"):
         await appender(Broker()).append(records)
 

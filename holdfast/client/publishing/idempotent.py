@@ -30,6 +30,7 @@ from holdfast.client.telemetry.publish_spans import PublishSpans
 from holdfast.client.telemetry.record_traces import traces_of
 from holdfast.client.transport.connection import Connection, Tries
 from holdfast.client.transport.slow_link import with_size
+from holdfast.codec.batch_limits import MAX_KEYED_RECORDS
 from holdfast.common.tasks import cancel, settle
 from holdfast.errors import (
     ClosedError,
@@ -49,9 +50,6 @@ from holdfast.text.advice import idempotency_ttl_advice
 from holdfast.v1 import bus_pb2, records_pb2
 from holdfast.v1.methods import EventBus
 
-#: One call carries at most this many records. Brokers accept 1,000, but each key can change a page of their
-#: data files, and they write all pages of a call in one commit, during which they send no heartbeats.
-MAX_RECORDS = 250
 #: A publish's timeout ends this many seconds after the deadline of its request, so that the caller gets the
 #: request's more exact error.
 _LAST_WORD = 0.5
@@ -59,6 +57,17 @@ _LAST_WORD = 0.5
 _SHORTEST_SLEEP = 0.001
 
 logger = logging.getLogger("holdfast.client.idempotent")
+
+
+@dataclass(slots=True)
+class _Burst:
+    """Marks the records that share a deadline: those of one topic, lane, timeout and turn of the loop.
+
+    When one of them is given up, the others still have a moment left. They are not sent in it, or a link that
+    returns just then would store rows 30 to 60 of an outbox before rows 0 to 29.
+    """
+
+    is_given_up: bool = False
 
 
 @dataclass(eq=False, slots=True)
@@ -72,6 +81,7 @@ class _Item:
     deadline: float
     timeout: float
     priority: Any
+    burst: _Burst
     #: The records of one block of ``together`` share this mark. They are sent whole and alone, or not at all.
     whole: object = None
 
@@ -136,6 +146,8 @@ class KeyedProducer:
         self._closed = False
         #: The records of the open block of ``together``, by their topic.
         self._gathered: dict[str, list[_Item]] = {}
+        #: The bursts of this turn of the event loop, by topic, lane and timeout.
+        self._bursts: dict[tuple[str, Lane, float], _Burst] = {}
 
     @property
     def waiting(self) -> int:
@@ -211,7 +223,8 @@ class KeyedProducer:
                 return future
         wait = to_seconds(timeout, self._options.delivery_timeout)
         patience = max(wait, self._options.delivery_timeout)
-        item = _Item(record, token, future, size, self._loop.time() + patience, patience, priority)
+        burst = self._burst(topic, lane, patience)
+        item = _Item(record, token, future, size, self._loop.time() + patience, patience, priority, burst)
         because = partial(self._because, topic, lane)
         self._expiry.watch(future, wait if wait < patience else wait + _LAST_WORD, because)
         if gathered is None:
@@ -219,6 +232,13 @@ class KeyedProducer:
         else:
             gathered.append(item)
         return future
+
+    def _burst(self, topic: str, lane: Lane, timeout: float) -> _Burst:
+        if (burst := self._bursts.get((topic, lane, timeout))) is None:
+            if not self._bursts:
+                self._loop.call_soon(self._bursts.clear)
+            burst = self._bursts[topic, lane, timeout] = _Burst()
+        return burst
 
     def _because(self, topic: str, lane: Lane) -> str:
         """Describe what a late record has waited for."""
@@ -391,21 +411,27 @@ class KeyedProducer:
         waiting, now, size = queue.waiting, self._loop.time(), 0
         while waiting and (not items or self._may_join(items, size, waiting[0])):
             item = waiting.popleft()
-            if item.deadline <= now:
-                late = f"topic {queue.topic}: not acknowledged within {item.timeout:g} s; nothing was stored"
-                late += self._lanes.because(queue.topic, queue.lane.buffer)
-                self._fail(queue, [item], DeadlineExceededError(late))
-                continue
-            size += item.size
-            items.append(item)
+            if not self._fail_if_late(queue, item, now):
+                size += item.size
+                items.append(item)
         return items
+
+    def _fail_if_late(self, queue: _Queue, item: _Item, now: float) -> bool:
+        """Fail an unsent record whose deadline has passed or was given up, and tell whether that is so."""
+        if item.deadline > now and not item.burst.is_given_up:
+            return False
+        item.burst.is_given_up = True
+        late = f"topic {queue.topic}: not acknowledged within {item.timeout:g} s; nothing was stored"
+        late += self._lanes.because(queue.topic, queue.lane.buffer)
+        self._fail(queue, [item], DeadlineExceededError(late))
+        return True
 
     def _may_join(self, items: Sequence[_Item], size: int, following: _Item) -> bool:
         """Tell whether a record belongs into the request that has these records and bytes so far."""
         if items[0].whole is not None or following.whole is not None:
             return following.whole is items[0].whole
         return (
-            len(items) < MAX_RECORDS
+            len(items) < MAX_KEYED_RECORDS
             and size + following.size <= min(self._options.batch_bytes, self._connection.request_limit.bytes)
             and following.priority == items[0].priority
         )
@@ -451,6 +477,9 @@ class KeyedProducer:
         except HoldfastError as error:
             if isinstance(error, UnknownTopicError | FailedPreconditionError):
                 self._lanes.topics.pop(queue.topic, None)
+            if error is delivery.late and isinstance(error, DeadlineExceededError):
+                for item in items:
+                    item.burst.is_given_up = True
             failed = error
             self._fail(queue, items, error)
         else:
@@ -472,8 +501,11 @@ class KeyedProducer:
         self, queue: _Queue, items: Sequence[_Item], window: float, delivery: _Delivery
     ) -> None:
         middle = len(items) // 2
-        await self._send(queue, items[:middle], window, delivery)
-        await self._send(queue, items[middle:], window, delivery)
+        for half in items[:middle], items[middle:]:
+            # The half of a refused request is not stored, so it waits like a record that was never sent.
+            now, is_unsent = self._loop.time(), not delivery.tries.timeouts
+            if left := [item for item in half if not (is_unsent and self._fail_if_late(queue, item, now))]:
+                await self._send(queue, left, window, delivery)
 
     def _measure(self, queue: _Queue, items: Sequence[_Item], failed: HoldfastError | None) -> None:
         if self._metrics is not None:

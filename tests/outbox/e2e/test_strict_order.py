@@ -1,7 +1,9 @@
 """With ``strict_order``, a key's rows wait behind its row that is set aside, in SQLite and PostgreSQL."""
 
 import asyncio
+import inspect
 import random
+import runpy
 import sqlite3
 from contextlib import asynccontextmanager, closing
 from functools import partial
@@ -9,10 +11,11 @@ from functools import partial
 import psycopg
 import pytest
 
-from holdfast import connect
+from holdfast import Client, connect
 from holdfast.chaos import postgres
 from holdfast.client.transport.connection import Connection
 from holdfast.outbox import PostgresOutbox, Relay, SqliteOutbox
+from holdfast.outbox.requests import Sender
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2
 
@@ -152,6 +155,36 @@ async def test_a_publisher_of_the_program_gets_one_row_of_a_key_at_a_time(shop, 
     shop.put((b"k", 1), (b"k", -2), (b"k", 3), (b"other", 4))
     await shop.relay()
     assert (requests, shop.log(b"k")) == ([2, 1], [1])
+
+
+async def test_a_patch_that_precedes_the_import_of_the_relay_keeps_strict_order(shop, requests, monkeypatch):
+    publish = Client.publish
+
+    async def later(*given, **named):
+        return await publish(*given, **named)
+
+    monkeypatch.setattr(
+        Client, "publish", lambda *given, **named: asyncio.create_task(later(*given, **named))
+    )
+    imported_late = runpy.run_path(inspect.getfile(Sender))
+    monkeypatch.setattr("holdfast.outbox.relay.Sender", imported_late["Sender"])
+    shop.put((b"k", 1), (b"k", -2), (b"k", 3), (b"other", 4))
+    await shop.relay()
+    assert (requests, shop.log(b"k")) == ([2, 1], [1])
+
+
+async def test_a_patch_that_follows_the_plan_of_a_request_keeps_strict_order(shop, monkeypatch):
+    plan, publish = Sender.plan, shop.bus.publish
+
+    def plan_and_patch(sender, rows):
+        planned = list(plan(sender, rows))
+        monkeypatch.setattr(shop.bus, "publish", partial(publish))
+        return planned
+
+    monkeypatch.setattr(Sender, "plan", plan_and_patch)
+    shop.put((b"k", 1), (b"k", -2), (b"k", 3))
+    await shop.relay()
+    assert shop.log(b"k") == [1]
 
 
 async def test_without_the_option_later_rows_pass(shop):

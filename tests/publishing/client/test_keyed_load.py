@@ -8,7 +8,13 @@ from typing import Any
 import pytest
 
 from holdfast.common.priorities import Priority
-from holdfast.errors import ClosedError, DeadlineExceededError, OverloadedError
+from holdfast.errors import (
+    ClosedError,
+    DeadlineExceededError,
+    InvalidArgumentError,
+    OverloadedError,
+    UnavailableError,
+)
 from tests.publishing.client.keyed_rig import Rig
 from tests.support.clocks import in_virtual_time
 
@@ -138,3 +144,34 @@ async def test_a_failed_lookup_does_not_fail_the_records_that_came_during_it() -
     await late
     assert rig.stored == [b"late"]
     assert rig.producers.buffered == 0
+
+
+def go_down_until_the_first_record_is_given_up(rig: Rig, refuses_whole: bool = False) -> None:
+    """Fail each request with record 0, so that the link seems to return just before its deadline."""
+    attempt = rig.attempt
+
+    async def fail(method: Any, request: Any, *_: Any) -> Any:
+        if refuses_whole and len(request.records) > 2:
+            raise InvalidArgumentError("one record is invalid")
+        if request.records[0].value == b"0":
+            raise UnavailableError("the link is down", retry_after_ms=400)
+        return await attempt(method, request)
+
+    rig.attempt = fail
+
+
+@pytest.mark.parametrize("refuses_whole", [False, True])
+@in_virtual_time
+async def test_no_record_passes_one_with_its_deadline_that_was_given_up(refuses_whole: bool) -> None:
+    rig = Rig(delivery_timeout=3, batch_bytes=1 << 20 if refuses_whole else 1)
+    go_down_until_the_first_record_is_given_up(rig, refuses_whole)
+    together = [rig.publish("orders", b"%d" % number) for number in range(4)]
+    other_topic, patient = rig.publish("logs", b"other"), rig.publish("orders", b"patient", timeout=9)
+    await asyncio.sleep(0.001)
+    later = rig.publish("orders", b"later")
+    for future in together:
+        with pytest.raises(DeadlineExceededError, match="nothing was stored"):
+            await future
+    assert rig.seconds < 3
+    await asyncio.gather(other_topic, patient, later)
+    assert (rig.stored, rig.producers.buffered) == ([b"other", b"patient", b"later"], 0)
