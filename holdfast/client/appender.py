@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
@@ -24,7 +25,8 @@ from holdfast.client.publishing.batches import TURNS
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import from_rpc, is_from_broker, is_timeout, is_uncertain
-from holdfast.client.transport.slow_link import travel_seconds
+from holdfast.client.transport.slow_link import Timeouts, is_large
+from holdfast.client.transport.turns import takes_turns
 from holdfast.codec.batch_limits import MAX_KEYED_RECORDS
 from holdfast.common.priorities import parse_priority
 from holdfast.common.tasks import settle
@@ -55,6 +57,8 @@ _SILENCE_SECONDS = 0.4
 _TRY_SECONDS = 15.0
 #: After Ctrl-C, the appender waits this long for the last answer, so that its count of records is exact.
 _LAST_ANSWER_SECONDS = 1.0
+
+_SLOW_LINK = "unless the brokers are down, a slow link needs a longer timeout"
 
 #: These errors blame one record. The other records of the request may be valid.
 _REFUSALS = (InvalidArgumentError, UnknownPartitionError)
@@ -311,22 +315,27 @@ class Appender:
         loop = asyncio.get_running_loop()
         until = loop.time() + self._timeout
         backoff = self._connection.backoff()
-        uncertain, timeouts = False, 0
+        uncertain, timeouts, size = False, Timeouts(), request.ByteSize()
         refusal: HoldfastError | None = None
         while True:
             began = loop.time()
-            self.doubtful = records
+            turn = (
+                self._connection.turns.take(size, until - began) if takes_turns(size) else nullcontext(size)
+            )
+            is_sent = is_silent = False
             try:
-                return await self._try(request, until - began, timeouts)
+                async with turn as load:
+                    self.doubtful, is_sent = records, True
+                    return await self._try(request, until - loop.time(), timeouts, load)
             except grpc.aio.AioRpcError as failure:
-                timeouts += is_timeout(failure)
+                is_silent = is_timeout(failure)
                 error = from_rpc(failure, "the leader" if self._leader is None else self._leader.address)
                 uncertain = uncertain or is_uncertain(error) or not is_from_broker(failure)
             except grpc.aio.UsageError as failure:
                 raise ClosedError("the connection has been closed") from failure
             except HoldfastError as failure:
                 error = failure
-                uncertain = uncertain or is_uncertain(error)
+                uncertain = uncertain or (is_sent and is_uncertain(error))
             self._leader = None
             refused = isinstance(error, _REFUSALS) and not error.retriable
             # Nothing was stored if every attempt certainly failed, or if the request itself is invalid.
@@ -344,15 +353,15 @@ class Appender:
             delay = backoff.delay(error)
             if loop.time() + delay >= until:
                 text = f"topic {self._topic}: no acknowledgement within {self._timeout:g} s: {cause.message}"
-                if timeouts and travel_seconds(size := request.ByteSize()):
-                    text += f"; {human_bytes(size)} got no answer: a slow link needs a longer timeout"
+                if is_silent and timeouts.count and is_large(size):
+                    text += f"; {human_bytes(size)} got no answer: {_SLOW_LINK}"
                 raise DeadlineExceededError(text)
             await asyncio.sleep(delay)
 
     async def _try(
-        self, request: bus_pb2.PublishRequest, timeout: float, timeouts: int
+        self, request: bus_pb2.PublishRequest, timeout: float, timeouts: Timeouts, load: int
     ) -> bus_pb2.PublishResponse:
-        """Send a request once, after so many ``timeouts`` of earlier attempts.
+        """Send a request once, with which ``load`` bytes are in flight.
 
         Raises:
             NoLeaderError: there is none.
@@ -361,16 +370,23 @@ class Appender:
         """
         if self._leader is None:
             self._leader = await self._connection.leader(timeout)
-        term = self._connection.term
-        patience = max(0.001, min(timeout, _TRY_SECONDS + travel_seconds(request.ByteSize(), timeouts)))
-        call = asyncio.create_task(self._leader.unary(EventBus.Publish, request, patience))
+        term, link, size = self._connection.term, self._connection.link, request.ByteSize()
+        now = asyncio.get_running_loop().time
+        patience = max(0.001, min(timeout, _TRY_SECONDS + timeouts.travel_seconds(size)))
+        call, sent_at = asyncio.create_task(self._leader.unary(EventBus.Publish, request, patience)), now()
         try:
             while True:
                 await asyncio.wait([call], timeout=_SILENCE_SECONDS)
                 if call.done():
-                    return call.result()
+                    response = call.result()
+                    link.answered(load, now() - sent_at)
+                    return response
                 if await self._connection.newer_leader(term, besides=self._leader.address):
                     raise OutcomeUnknownError("the leader has been replaced")
+        except grpc.aio.AioRpcError as failure:
+            if is_timeout(failure):
+                timeouts.note(link, load, now() - sent_at)
+            raise
         finally:
             call.cancel()
             await settle([call])

@@ -74,7 +74,7 @@ class Sender:
                 return None  # The program has patched `publish` since the request was planned.
             return await self._results([self._try_publish(row) for row in rows])
         session = client._open_session()
-        room = min(session.connection.request_limit.bytes, client.options.max_buffered_bytes)
+        room = min(session.connection.link.request_bytes, client.options.max_buffered_bytes)
         if sum(map(_size, rows)) > room:
             return None
         try:

@@ -13,6 +13,8 @@ from holdfast import Appender
 from holdfast.cli.input.events import Event
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.effects import REAL
+from holdfast.client.transport.slow_link import LinkState
+from holdfast.client.transport.turns import Turns
 from holdfast.errors import (
     DeadlineExceededError,
     FailedPreconditionError,
@@ -38,6 +40,8 @@ class Broker:
     address = "model:1"
 
     def __init__(self, partitions: int = 3, idempotency_ttl_ms: int = 0) -> None:
+        self.link = LinkState(now=lambda: 0.0)
+        self.turns = Turns(self.link)
         self.partitions = partitions
         self.ttl_ms = idempotency_ttl_ms
         self.stored: list[bytes] = []

@@ -12,7 +12,7 @@ from holdfast.client.options import ClientOptions
 from holdfast.client.transport.failures import is_timeout, rpc_failure
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
-from holdfast.errors import DeadlineExceededError, OutcomeUnknownError
+from holdfast.errors import DeadlineExceededError, HoldfastError, OutcomeUnknownError
 from holdfast.outbox import Relay, SqliteOutbox
 from tests.support.sim_stage import Stage
 
@@ -151,7 +151,7 @@ def test_requests_shrink_after_a_timeout_and_grow_again(scene, write):
 @pytest.mark.parametrize("size", [16_350, 20_000, 50_000])
 def test_requests_grow_again_from_a_single_record(scene, size):
     async def story(bus):
-        bus._connected.request_limit.timed_out(len(LARGE))
+        bus._connected.link.timed_out(len(LARGE))
         await keyed(bus, [bytes(size)] * 15)
 
     sizes = scene.watch_requests()
@@ -312,3 +312,70 @@ def test_an_outboxs_requests_of_one_key_shrink_on_a_slow_link_and_grow_on_a_fast
     assert scene.play(story, mbit=0.1) == values
     assert min(sizes) < 33_000
     assert max(sizes[-3:]) > 400_000
+
+
+def test_an_outbox_with_several_topics_drains_at_the_least_bandwidth(scene):
+    topics, size = 150, 30_000
+    outbox, database = SqliteOutbox(), sqlite3.connect(":memory:")
+    outbox.create(database)
+    names = [f"t{number}" for number in range(topics)]
+    for name in names:
+        outbox.put(database, name, bytes(size))
+
+    async def story(bus):
+        await all_of([bus.create_topic(name, partitions=1, idempotency_ttl="1h") for name in names])
+        asyncio.get_running_loop().run_in_executor = at_once
+        bus.clock.time = lambda: scene.now
+        relay, began = Relay(bus, outbox, lambda: database, poll=0.5, strict_order=True), scene.now
+        async with relay._running(Mock()):
+            while relay.published < topics:
+                await asyncio.sleep(1)
+        return scene.now - began
+
+    # A simulated link also carries all the requests that have timed out at first.
+    assert scene.play(story, mbit=1) < 3 * topics * size / MBIT
+
+
+@pytest.mark.parametrize("write", [transaction, append])
+def test_large_writes_take_turns_after_a_timeout(scene, write):
+    async def story(bus):
+        bus._connected.link.timed_out(len(LARGE))
+        writing = asyncio.ensure_future(all_of([write(bus, [LARGE]) for _ in range(3)]))
+        await asyncio.sleep(7)  # Each write needs 8 s.
+        assert len(sizes) == 1
+        await writing
+
+    sizes = scene.watch_requests()
+    scene.play(story, mbit=1)
+    assert (len(sizes), scene.play(count)) == (3, 3)
+
+
+@pytest.mark.parametrize("outage", ["frozen", "cut", "down", "no leader"])
+@pytest.mark.parametrize("write", [keyed, many, transaction, transactions, append])
+def test_an_outage_is_not_called_a_slow_link(scene, write, outage):
+    async def story(bus):
+        await write(bus, [EVENT])
+        for node_id, process in list(scene.front.processes.items())[outage == "no leader" :]:
+            if outage == "frozen":
+                scene.freeze(process.address)
+            elif outage == "cut":
+                scene.front.clients.cut("far", process.address)
+            else:
+                scene.sim.crash(node_id)
+        with pytest.raises(HoldfastError) as failed:
+            await write(bus, [EVENT] * 50)
+        return str(failed.value)
+
+    assert "slow link" not in scene.play(story)
+
+
+def test_a_small_event_does_not_wait_for_the_turn_of_a_large_request(scene):
+    async def story(bus):
+        bus._connected.link.timed_out(len(LARGE))
+        async with bus._connected.turns.take(len(LARGE), 30):
+            await keyed(bus, [EVENT])
+            with pytest.raises(DeadlineExceededError, match="waited for its turn"):
+                await transaction(bus, [LARGE], timeout=3)
+
+    scene.play(story)
+    assert scene.play(count) == 1

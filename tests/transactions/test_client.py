@@ -16,7 +16,7 @@ from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.telemetry.publish_spans import TransactionSpans
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Tries
-from holdfast.client.transport.slow_link import RequestLimit
+from holdfast.client.transport.slow_link import LinkState
 from holdfast.common.offset_runs import runs_of
 from holdfast.errors import (
     AlreadySettledError,
@@ -42,7 +42,7 @@ class Scripted:
 
     def __init__(self, *answers: bus_pb2.TransactResponse | HoldfastError) -> None:
         self.answers = deque(answers)
-        self.request_limit = RequestLimit()
+        self.link = LinkState(now=lambda: 0.0)
         self.event_times = EventTimes()
         self.requests: list[bus_pb2.TransactRequest] = []
         self.before: deque[Any] = deque()

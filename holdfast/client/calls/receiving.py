@@ -15,6 +15,7 @@ from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.failures import from_result
 from holdfast.client.transport.feature_level import check_filter_level
+from holdfast.client.transport.slow_link import Timeouts
 from holdfast.errors import DeadlineExceededError, HoldfastError, InvalidArgumentError
 from holdfast.text.advice import group_pause_news
 from holdfast.v1 import bus_pb2
@@ -28,8 +29,8 @@ _T = TypeVar("_T")
 #: If a broker has not answered this long after the requested wait, the client tries another broker.
 _ANSWER_SECONDS = 4.0
 _LARGE_ANSWER = (
-    "an answer holds up to 256 KiB, or one larger record: a slow link needs a longer timeout, or a lower "
-    "max_records"
+    "an answer holds up to 256 KiB, or one larger record: unless the brokers are down, a slow link needs a "
+    "longer timeout, or a lower max_records"
 )
 
 
@@ -109,14 +110,14 @@ class ReceiveCalls(Calls):
         """Call ``Receive``. A retry cannot ask for less, because its id gets the same records again."""
         now = asyncio.get_running_loop().time
         began, waiting = now(), request.wait_ms / 1000
-        usual, tries = waiting + _ANSWER_SECONDS, Tries(timeouts=int(self._receives_slowly))
+        usual, tries = waiting + _ANSWER_SECONDS, Tries(timeouts=Timeouts(int(self._receives_slowly)))
         try:
             answer = await self._connected.call(
                 EventBus.Receive, request, waiting + timeout, tries, try_seconds=usual
             )
         except DeadlineExceededError as error:
-            if tries.timeouts:
-                self._receives_slowly = True
+            self._receives_slowly = bool(tries.timeouts.count)
+            if self._receives_slowly and not self._connected.link.is_outage:
                 raise DeadlineExceededError(f"{error}; {_LARGE_ANSWER}", metadata=error.metadata) from None
             raise
         if answer.records:

@@ -17,7 +17,7 @@ from holdfast.client.model.types import Batch
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.slow_link import travel_seconds
+from holdfast.client.transport.slow_link import Timeouts
 from holdfast.client.transport.stored import ReplayMessage
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.time_window import event_window, missed_in_words
@@ -43,8 +43,8 @@ _SMALL_MESSAGE_BYTES = 256 << 10
 #: If the first records after a silence arrive within this time, the link was not the cause.
 _QUICK_SECONDS = 0.5
 _LARGE_MESSAGE = (
-    "a message holds up to 1 MiB and one more batch of its publisher's batch_bytes: a slow link needs a "
-    "longer timeout"
+    "a message holds up to 1 MiB and one more batch of its publisher's batch_bytes: unless the brokers are "
+    "down, a slow link needs a longer timeout"
 )
 #: A replay with ``follow=True`` checks for a restore after this long without a message. Its broker may be
 #: left over from before the restore, and would then stay silent forever.
@@ -115,8 +115,8 @@ class ResumingReplay(ABC, Generic[_Request]):
         self._begun = False
         self._caught_up = False
         self._deadline = 0.0
-        #: How many attempts have ended in silence since the link last proved to be fast.
-        self._timeouts = 0
+        #: Counts the attempts that have ended in silence since the link last proved to be fast.
+        self._timeouts = Timeouts()
         #: The last error that a broker sent. It explains a timeout better than a failed connection does.
         self._broker_error: HoldfastError | None = None
         #: This count reveals a later restore, after which the replay's start and end offsets may be invalid.
@@ -159,7 +159,7 @@ class ResumingReplay(ABC, Generic[_Request]):
                 patience = self._deadline - loop.time()
                 async with nullcontext() if self._follow else connection.opening.slot(patience):
                     call = endpoint.replay(await self._prepare(attempt))
-                    if self._follow or self._timeouts:
+                    if self._follow or self._timeouts.count:
                         watch = loop.create_task(self._cancel_if_frozen(endpoint, call))
                     response = await self._read(call, attempt)
                 while response is not None:
@@ -201,10 +201,10 @@ class ResumingReplay(ABC, Generic[_Request]):
     async def _prepare(self, attempt: _Attempt) -> _Request:
         """Check the broker's history, and return the request for one attempt."""
         attempt.promoted = self._check_history()
-        if self._begun or self._timeouts or not attempt.endpoint.verified:
+        if self._begun or self._timeouts.count or not attempt.endpoint.verified:
             await self._connection.verify(attempt.endpoint)
         request = self._resumed() if self._begun else self._request
-        if self._timeouts:
+        if self._timeouts.count:
             request.max_message_bytes = _SMALL_MESSAGE_BYTES
         if attempt.promoted:
             # Read linearizably, because only an up-to-date broker knows where the histories diverge.
@@ -223,7 +223,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         if response.rest.unconfirmed and not self._begun and endpoint is connection.near.known():
             raise NoLeaderError(f"the near broker {endpoint.address} reaches no leader")
         if response.batches and asyncio.get_running_loop().time() - attempt.began < _QUICK_SECONDS:
-            self._timeouts = 0
+            self._timeouts.reset()
         self._broker_error = None
         backoff.reset()
         connection.answered(endpoint)
@@ -350,10 +350,10 @@ class ResumingReplay(ABC, Generic[_Request]):
                 self._idle.cancel()
         else:
             try:
-                async with asyncio.timeout(self._patience(attempt)):
+                async with asyncio.timeout(patience := self._patience(attempt)):
                     response = await call.read()
             except TimeoutError:
-                self._timeouts += 1
+                self._timeouts.note(self._connection.link, 0, patience)
                 raise DeadlineExceededError(
                     f"no answer to a replay of {self._name}; {_LARGE_MESSAGE}"
                 ) from None
@@ -363,7 +363,7 @@ class ResumingReplay(ABC, Generic[_Request]):
         """Return how long to wait for the next message."""
         # Earlier attempts and the wait for `connection.opening` have used part of the timeout.
         left = self._timeout if attempt.answered else self._deadline - asyncio.get_running_loop().time()
-        wanted = _SILENCE_SECONDS + travel_seconds(0, self._timeouts) if self._begun else self._timeout
+        wanted = _SILENCE_SECONDS + self._timeouts.travel_seconds(0) if self._begun else self._timeout
         return min(wanted, max(left, _SILENCE_SECONDS))
 
 

@@ -29,7 +29,6 @@ from holdfast.client.telemetry.metrics import client_metrics
 from holdfast.client.telemetry.publish_spans import PublishSpans
 from holdfast.client.telemetry.record_traces import traces_of
 from holdfast.client.transport.connection import Connection, Tries
-from holdfast.client.transport.slow_link import with_size
 from holdfast.codec.batch_limits import MAX_KEYED_RECORDS
 from holdfast.common.tasks import cancel, settle
 from holdfast.errors import (
@@ -244,7 +243,7 @@ class KeyedProducer:
         """Describe what a late record has waited for."""
         queue = self._queues.get((topic, lane)) or self._queues.get((topic, self._lanes.of(topic)))
         size = 0 if queue is None else queue.sent_bytes
-        return with_size(self._lanes.because(topic, lane.buffer), size)
+        return self._connection.link.explain(self._lanes.because(topic, lane.buffer), size)
 
     def _check_room(self, topic: str, lane: Lane, size: int) -> None:
         if self._fails_at_once and (refusal := lane.pauses.refusal(topic)) is not None:
@@ -432,7 +431,7 @@ class KeyedProducer:
             return following.whole is items[0].whole
         return (
             len(items) < MAX_KEYED_RECORDS
-            and size + following.size <= min(self._options.batch_bytes, self._connection.request_limit.bytes)
+            and size + following.size <= min(self._options.batch_bytes, self._connection.link.request_bytes)
             and following.priority == items[0].priority
         )
 
@@ -454,7 +453,7 @@ class KeyedProducer:
                 if item.record.headers
             }
             request.traces.extend(traces_of(headers))
-        if delivery is None or not delivery.tries.timeouts:
+        if delivery is None or not delivery.tries.timeouts.count:
             last = max(items, key=lambda item: item.deadline)
             delivery = _Delivery(last, last.deadline)
         is_divisible = len(items) > 1 and items[0].whole is None
@@ -503,7 +502,7 @@ class KeyedProducer:
         middle = len(items) // 2
         for half in items[:middle], items[middle:]:
             # The half of a refused request is not stored, so it waits like a record that was never sent.
-            now, is_unsent = self._loop.time(), not delivery.tries.timeouts
+            now, is_unsent = self._loop.time(), not delivery.tries.timeouts.count
             if left := [item for item in half if not (is_unsent and self._fail_if_late(queue, item, now))]:
                 await self._send(queue, left, window, delivery)
 
@@ -532,7 +531,11 @@ class KeyedProducer:
         backoff = self._connection.backoff()
         tries, last, until = delivery.tries, delivery.last, delivery.until
         while delivery.late is None:
-            if is_divisible and tries.timeouts and queue.sent_bytes > self._connection.request_limit.bytes:
+            if (
+                is_divisible
+                and tries.timeouts.count
+                and queue.sent_bytes > self._connection.link.request_bytes
+            ):
                 return None
             began = self._loop.time()
             try:
@@ -562,7 +565,7 @@ class KeyedProducer:
             else:
                 outcome = "it may be stored or not" if tries.uncertain else "nothing was stored"
                 # The last request may be small, and late only because of the records before it.
-                cause = with_size(
+                cause = self._connection.link.explain(
                     error.message, queue.size if isinstance(error, DeadlineExceededError) else 0
                 )
                 delivery.late = DeadlineExceededError(

@@ -280,7 +280,7 @@ class _Whole(Commit):
 
 def _share_of(part: Commit) -> float:
     """Return how much of a merged transaction a part fills; more than 1 if it has to go alone."""
-    of_bytes = part.size / min(_MAX_BYTES, part.connection.request_limit.bytes)
+    of_bytes = part.size / min(_MAX_BYTES, part.connection.link.request_bytes)
     if not part.consumed:
         records = len(part.order) + len(part.request.delays)
         return max(of_bytes, records / _MAX_UNCONSUMED, part.sampled / _MAX_SAMPLED)

@@ -12,7 +12,6 @@ from typing import Any
 
 from holdfast.client.publishing.commit import Commit, TransactionResult
 from holdfast.client.publishing.merged_commits import Merge, MergedCommits
-from holdfast.client.transport.slow_link import with_size
 from holdfast.errors import DeadlineExceededError
 
 
@@ -83,8 +82,8 @@ class OrderedCommits:
         except TimeoutError:
             text = f"no answer within {part.timeout:g} s; the transaction may have committed"
             size = 0 if call.merge is None else call.merge.size
-            part.connection.request_limit.timed_out(size)
-            raise DeadlineExceededError(with_size(text, size)) from None
+            part.connection.link.timed_out(size)
+            raise DeadlineExceededError(part.connection.link.explain(text, size)) from None
 
     def _leave(self, part: Commit, call: _Call, names: set[tuple[str, str]]) -> None:
         """End a call. If its caller has given up, later calls still wait for what is in flight."""

@@ -37,7 +37,7 @@ from holdfast.client.telemetry.publish_spans import PublishSpans, ending
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.slow_link import travel_seconds, with_size
+from holdfast.client.transport.slow_link import Timeouts, with_size
 from holdfast.common.tasks import cancel, retrieve_exception
 from holdfast.errors import (
     ClosedError,
@@ -139,8 +139,8 @@ class Producer:
         self._reservations = Reservations()
         self._work = asyncio.Event()
         self._last_answer = 0.0
-        #: How many streams were given up as stuck since the last answer.
-        self._timeouts = 0
+        #: Counts the streams that were given up as stuck since the last answer.
+        self._timeouts = Timeouts()
         self._ticker: asyncio.TimerHandle | None = None
         self._closed = False
         self._runner: asyncio.Task[None] | None = None
@@ -663,11 +663,11 @@ class Producer:
 
     def _note_answer(self, response: bus_pb2.PublishStreamResponse) -> None:
         """End the stream's silence, and let requests grow again if that silence was short."""
-        now, limit = self._loop.time(), self._connection.request_limit
+        now, link = self._loop.time(), self._connection.link
         if response.results and self._batcher.requests:
-            self._timeouts = 0
-            limit.answered(self._batcher.requests[0].size, now - self._last_answer)
-            self._batcher.limit_requests(limit.bytes)
+            self._timeouts.reset()
+            link.answered(self._batcher.requests[0].size, now - self._last_answer)
+            self._batcher.limit_requests(link.request_bytes)
         self._last_answer = now
 
     async def _read_refusals(self, call: _Stream) -> OverloadedError:
@@ -734,14 +734,14 @@ class Producer:
                 raise UnavailableError("the client's certificates have been renewed")
             if (silence := self._loop.time() - self._silent_since()) <= _SHRINK_SECONDS:
                 continue
-            oldest, limit = self._batcher.requests[0], self._connection.request_limit
-            limit.timed_out(oldest.size)
-            self._batcher.limit_requests(limit.bytes)
+            oldest, link = self._batcher.requests[0], self._connection.link
+            link.timed_out(oldest.size)
+            self._batcher.limit_requests(link.request_bytes)
             # A request whose records have all expired gets no more time, because it only blocks newer ones.
             is_wanted = not all(batch.settled for batch in oldest.batches)
-            if silence > _STUCK_SECONDS + (travel_seconds(oldest.size, self._timeouts) if is_wanted else 0):
-                self._timeouts += 1
-                raise UnavailableError(with_size(f"no answer for {silence:.0f} s", oldest.size))
+            if silence > _STUCK_SECONDS + (self._timeouts.travel_seconds(oldest.size) if is_wanted else 0):
+                self._timeouts.note(link, oldest.size, silence)
+                raise UnavailableError(f"no answer for {silence:.0f} s")
 
 
 async def _stream_error(call: _Stream, failure: BaseException, endpoint: Endpoint) -> HoldfastError:

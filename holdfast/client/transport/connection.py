@@ -7,7 +7,8 @@ import logging
 import math
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeVar, cast
 
 import grpc
@@ -33,8 +34,9 @@ from holdfast.client.transport.near_broker import NearBroker
 from holdfast.client.transport.newer_leader import NewerLeader
 from holdfast.client.transport.retry_budget import RetryBudget
 from holdfast.client.transport.shared_requests import SharedRequests
-from holdfast.client.transport.slow_link import SLOW_SECONDS, RequestLimit, travel_seconds, with_size
+from holdfast.client.transport.slow_link import SLOW_SECONDS, LinkState, Timeouts
 from holdfast.client.transport.throttle import Throttle
+from holdfast.client.transport.turns import Turns, takes_turns
 from holdfast.client.transport.wake_check import check_after_sleep
 from holdfast.common.name_check import NameCheck
 from holdfast.common.tasks import cancel, log_crash
@@ -100,11 +102,11 @@ class Tries:
 
     Attributes:
         uncertain: an earlier try may have taken effect although it failed.
-        timeouts: how many tries were sent and got no answer in time.
+        timeouts: counts the tries that were sent and got no answer in time.
     """
 
     uncertain: bool = False
-    timeouts: int = 0
+    timeouts: Timeouts = field(default_factory=Timeouts)
 
 
 def parse_endpoints(endpoints: str | Sequence[str]) -> list[str]:
@@ -140,7 +142,8 @@ class Connection:
         self._endpoints: dict[str, Endpoint] = {}
         self._breakers: dict[Endpoint, CircuitBreaker] = {}
         self.budget = RetryBudget(options.retry_budget, _loop_time)
-        self.request_limit = RequestLimit()
+        self.link = LinkState(_loop_time)
+        self.turns = Turns(self.link)
         #: The latest searches, keyed by the failing leader to bypass, or by None for the leader search.
         self._searches: dict[Endpoint | None, BrokerSearch] = {}
         self.newer = NewerLeader(lambda: self.endpoints, self._accept, effects.jitter)
@@ -343,13 +346,38 @@ class Connection:
         Raises:
             HoldfastError: the broker's answer, or the connection's failure.
         """
+        tries, size, most = tries or Tries(), request.ByteSize(), timeout + overtime
+        send = partial(self._attempt, method, request, tries, size=size, try_seconds=try_seconds)
+        if not takes_turns(size):
+            return await send(timeout=timeout, most=most, load=size)
+        deadline, changes = _loop_time() + most, self.history.changes
+        async with self.turns.take(size, most) as load:
+            if changes != self.history.changes:
+                # The caller must check its request again, because that may name offsets of the old history.
+                raise UnavailableError("the cluster was restored while the request waited for its turn")
+            most = deadline - _loop_time()
+            return await send(timeout=min(timeout, most), most=most, load=load)
+
+    async def _attempt(
+        self,
+        method: Method[_Request, _Response],
+        request: _Request,
+        tries: Tries,
+        *,
+        size: int,
+        load: int,
+        try_seconds: float,
+        timeout: float,
+        most: float,
+    ) -> _Response:
+        """Send a request of ``size`` bytes, with which ``load`` bytes are in flight, for ``most`` seconds."""
         endpoint = self._for_writes() if isinstance(request, _WRITES) else self.any()
-        tries, size, sent_at = tries or Tries(), request.ByteSize(), math.inf
-        most, timeout = timeout + overtime, max(min(timeout, try_seconds), 0.001)
-        travel = max(0.0, min(travel_seconds(size, tries.timeouts), most - timeout))
+        began, sent_at = _loop_time(), math.inf
+        timeout = max(min(timeout, try_seconds), 0.001)
+        travel = max(0.0, min(tries.timeouts.travel_seconds(size), most - timeout))
         try:
             # After a timeout, a status call tells a frozen broker from a slow link.
-            if not endpoint.verified or (tries.timeouts and travel):
+            if not endpoint.verified or (tries.timeouts.count and travel):
                 timeout = await self._unless_elected(self.verify(endpoint, timeout), request, endpoint)
             timeout, sent_at = timeout + travel, _loop_time()
             if isinstance(request, bus_pb2.TransactRequest):
@@ -360,7 +388,7 @@ class Connection:
                 # Only a large answer needs the added time, and this answer may well be empty.
                 call = unless_frozen(call, try_seconds, endpoint, self.endpoints, self.effects.jitter)
             response = await self._unless_elected(call, request, endpoint)
-            self.request_limit.answered(size, _loop_time() - sent_at)
+            self.link.answered(load, _loop_time() - sent_at)
             self.budget.answered()
             self.answered(endpoint)
             return response
@@ -369,10 +397,12 @@ class Connection:
             if is_uncertain(error) or not is_from_broker(failure):
                 tries.uncertain = True
             if is_timeout(failure):
-                error = type(error)(with_size(error.message, size), metadata=error.metadata)
-                if _loop_time() - sent_at >= SLOW_SECONDS:
-                    tries.timeouts += 1
-                    self.request_limit.timed_out(size)
+                tries.timeouts.note(self.link, load, _loop_time() - sent_at)
+                # A broker that ignores even the status call is down, whatever the link's speed.
+                self.link.is_outage |= sent_at == math.inf and _loop_time() - began >= SLOW_SECONDS
+                error = type(error)(self.link.explain(error.message, size), metadata=error.metadata)
+                self.failed(endpoint, error)
+                raise error from None
         except grpc.aio.UsageError as failure:
             raise ClosedError("the client has been closed") from failure
         except asyncio.CancelledError as cancelled:
@@ -383,6 +413,7 @@ class Connection:
             error = replaced
         except UnavailableError as own:
             error = own
+        self.link.is_outage |= error.retriable
         self.failed(endpoint, error)
         raise error
 
@@ -676,6 +707,7 @@ class Connection:
             self._reject(endpoint)
             return False
         self.history.learn(status)
+        self.link.is_outage &= not self._knows_leader(status)
         endpoint.verified = endpoint in self._breakers
         self._foreign.pop(endpoint.address, None)
         return True

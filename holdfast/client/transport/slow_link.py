@@ -6,6 +6,10 @@ travelling, and each retry would fill the link with the same bytes again.
 
 from __future__ import annotations
 
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
 from holdfast.text.sizes import human_bytes
 
 #: Time limits assume that a link carries at least this much, which is about 0.26 Mbit/s.
@@ -21,45 +25,94 @@ _FULL_BYTES = 4 << 20
 _MARGIN_BYTES = 1 << 10
 #: A request that takes this long, whether it succeeds or not, may have been held up by the link.
 SLOW_SECONDS = 1.5
+#: Requests take turns for this long after the last sign of a slow link. Without an end, a transaction that
+#: brokers hold back at a topic's limit could delay other topics, days after an outage of a fast link.
+_TURNS_SECONDS = 120.0
 
-_REMEDY = "a slow link needs a longer timeout, or less data at once (for publishes, lower batch_bytes)"
+#: The silence of one request cannot tell a slow link from a frozen broker, so the advice names both.
+_REMEDY = (
+    "unless the brokers are down, a slow link needs a longer timeout, or less data at once (for publishes, "
+    "lower batch_bytes)"
+)
 
 
-def travel_seconds(size: int, timeouts: int = 0) -> float:
-    """Return the seconds to add to the fixed limit of an attempt. For example, 1 MiB gets 31 s more.
-
-    Args:
-        size: the bytes of the request.
-        timeouts: how many earlier attempts got no answer in time. Pass it only after the broker has answered
-            a status call, or the attempt could wait this long for a frozen broker.
-    """
-    return (max(0, size - _SMALL_BYTES) + timeouts * _UNSEEN_BYTES) / _BYTES_PER_SECOND
+def is_large(size: int) -> bool:
+    """Tell whether a slow link could be why so many bytes get no answer in time."""
+    return size > _SMALL_BYTES
 
 
 def with_size(message: str, size: int) -> str:
     """Add the size of the unanswered requests to a timeout's message, if that size may be the cause."""
-    if size <= _SMALL_BYTES or _REMEDY in message:
+    if not is_large(size) or _REMEDY in message:
         return message
     return f"{message}; {human_bytes(size)} got no answer: {_REMEDY}"
 
 
-class RequestLimit:
+class LinkState:
     """Makes a client's new requests small after a timeout, and doubles them again while answers are quick.
 
     Attributes:
-        bytes: the size at which a request is full. What must stay together, such as a transaction or a
-            numbered batch, is still sent whole.
+        request_bytes: the size at which a request is full. What must stay together, such as a transaction or
+            a numbered batch, is still sent whole.
+        is_outage: since the last answer, an attempt has failed in a way that no slow link explains. For
+            example, a broker has refused the connection, has no leader, or has ignored a status call.
     """
 
-    def __init__(self) -> None:
-        self.bytes = _FULL_BYTES
+    def __init__(self, now: Callable[[], float]) -> None:
+        self._now = now
+        self._turns_until = -math.inf
+        self.request_bytes = _FULL_BYTES
+        self.is_outage = False
+
+    def has_room(self, size: int) -> bool:
+        """Tell whether so many bytes may be on their way at once. Only a timeout puts a limit on them."""
+        return (
+            size <= self.request_bytes
+            or self.request_bytes == _FULL_BYTES
+            or self._now() >= self._turns_until
+        )
 
     def timed_out(self, size: int) -> None:
         """Note that a request got no answer in time. A small request says nothing about the link's speed."""
-        if size > _SMALL_BYTES:
-            self.bytes = _SMALL_BYTES
+        if is_large(size):
+            self.request_bytes, self._turns_until = _SMALL_BYTES, self._now() + _TURNS_SECONDS
 
     def answered(self, size: int, seconds: float) -> None:
-        """Note how long the answer to a request took."""
+        """Note how long the answer to a request took. ``size`` includes the requests that were before it."""
+        self.is_outage = False
         if seconds < SLOW_SECONDS:
-            self.bytes = max(self.bytes, min(2 * size + _MARGIN_BYTES, _FULL_BYTES))
+            self.request_bytes = max(self.request_bytes, min(2 * size + _MARGIN_BYTES, _FULL_BYTES))
+        elif is_large(size):
+            self._turns_until = self._now() + _TURNS_SECONDS
+
+    def explain(self, message: str, size: int) -> str:
+        """Do what ``with_size`` does, unless an outage is known to be the cause."""
+        return message if self.is_outage else with_size(message, size)
+
+
+@dataclass(slots=True)
+class Timeouts:
+    """Counts the attempts of one call or stream that got no answer in time, and allows more for the next."""
+
+    count: int = 0
+
+    def note(self, link: LinkState, size: int, seconds: float) -> None:
+        """Note that a request got no answer for so long, while ``size`` bytes were in flight with it.
+
+        An attempt that its caller's deadline has cut short says nothing about the link, and does not count.
+        """
+        if seconds >= SLOW_SECONDS:
+            self.count += 1
+            link.timed_out(size)
+
+    def reset(self) -> None:
+        """Forget the timeouts of a stream that has recovered."""
+        self.count = 0
+
+    def travel_seconds(self, size: int) -> float:
+        """Return the seconds to add to the fixed limit of an attempt. For example, 1 MiB gets 31 s more.
+
+        After a timeout, first check that the broker answers a status call. Otherwise the attempt could wait
+        this long for a frozen broker.
+        """
+        return (max(0, size - _SMALL_BYTES) + self.count * _UNSEEN_BYTES) / _BYTES_PER_SECOND

@@ -57,7 +57,7 @@ class Faults:
     """Stands between a client and its brokers, and gives each publish the next fault of a list."""
 
     def __init__(self, connection, faults):
-        self._attempt, self._limit = connection.attempt, connection.request_limit
+        self._attempt, self._link = connection.attempt, connection.link
         self._faults, self._late = iter(faults), []
         self.has_crashed = False
 
@@ -80,8 +80,7 @@ class Faults:
             self.has_crashed = True
             await asyncio.Event().wait()
         if outcome == "timeout":
-            tries.timeouts += 1
-            self._limit.timed_out(request.ByteSize())
+            tries.timeouts.note(self._link, request.ByteSize(), seconds=4)
         raise ERRORS[outcome]("the test fails this request")
 
     async def _without_answer(self, method, request):

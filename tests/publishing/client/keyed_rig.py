@@ -13,7 +13,7 @@ from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import Effects
 from holdfast.client.transport.history import KnownHistory
-from holdfast.client.transport.slow_link import RequestLimit
+from holdfast.client.transport.slow_link import LinkState
 from holdfast.common.priorities import Priority, priority_of
 from holdfast.errors import OverloadedError
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
@@ -32,7 +32,7 @@ class Rig:
     history = KnownHistory()
     event_times = EventTimes()
     effects = Effects(jitter=lambda: 0.0)
-    request_limit = RequestLimit()
+    link = LinkState(now=lambda: 0.0)
 
     def __init__(self, **options: Any) -> None:
         self.producers = Producers(cast(Connection, self), ClientOptions(**options))
