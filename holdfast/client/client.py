@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 from asyncio import _get_running_loop  # This returns None instead of raising if no loop runs.
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -54,17 +55,19 @@ from holdfast.client.publishing.ordered_commits import OrderedCommits
 from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.session import Session
 from holdfast.client.telemetry.publish_spans import TransactionSpans
-from holdfast.client.transport.connection import Connection, parse_endpoints
+from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.feature_level import level_of
 from holdfast.client.transport.survey import Survey
-from holdfast.common.argument_copies import snapshot
+from holdfast.common.addresses import parse_endpoints
 from holdfast.common.coroutines import mark_coroutine_function
 from holdfast.common.opening import OPENER
 from holdfast.contexts.file import find
 from holdfast.contexts.target import FileName, Target
 from holdfast.errors import ClosedError
+
+logger = logging.getLogger(__name__)
 
 #: Protobuf also takes the name of a topic as bytes.
 _NAME_TYPES = (str, bytes)
@@ -106,9 +109,11 @@ class Client(
     def __init__(
         self, endpoints: str | Sequence[str], options: ClientOptions, effects: Effects = REAL
     ) -> None:
-        parse_endpoints(endpoints)
+        addresses = parse_endpoints(endpoints)
+        if addresses.warning:
+            logger.warning("%s", addresses.warning)
         self._effects = effects
-        self._endpoints = snapshot(endpoints)
+        self._endpoints = addresses.usable
         self.options = options
         #: ``clock.sleep`` and ``clock.now`` use real time, or virtual time under a ``TestBus``.
         self.clock = Clock()
@@ -429,7 +434,7 @@ class Client(
                 own[address] = Endpoint(address, self._effects.channel, credentials)
             return own[address]
 
-        addresses = list(shared) or parse_endpoints(self._endpoints)
+        addresses = list(shared) or self._endpoints
         seconds = to_seconds(timeout, self.options.timeout)
         try:
             yield Survey(addresses, endpoint, seconds, discover=self.options.discover)

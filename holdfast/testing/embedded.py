@@ -149,7 +149,7 @@ def _redirected(inner: Client, address: str) -> Iterator[None]:
     if inner._session is not None:
         raise FailedPreconditionError("the client is open: close it, or use connect_sync(lazy=True)")
     before = inner._endpoints, inner._effects
-    inner._endpoints, inner._effects = address, replace(inner._effects, credentials=no_credentials)
+    inner._endpoints, inner._effects = [address], replace(inner._effects, credentials=no_credentials)
     try:
         yield
     finally:

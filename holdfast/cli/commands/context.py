@@ -12,6 +12,7 @@ from holdfast.cli.framework.command import command
 from holdfast.cli.framework.credential_paths import parse_credential_path
 from holdfast.cli.framework.options import find_target, split_endpoints
 from holdfast.cli.output.results import Note, Result, Table
+from holdfast.common.addresses import printable_addresses
 from holdfast.errors import FailedPreconditionError
 from holdfast.text.secret_values import looks_like_secret
 
@@ -129,7 +130,10 @@ def list_contexts() -> Result:
     contexts = _file().read()
     targets = sorted(contexts.targets.items())
     facts = [_as_dict(target, name=name, current=name == contexts.current) for name, target in targets]
-    rows = [["*" * (name == contexts.current), name, it.endpoints, _shown(it)] for name, it in targets]
+    rows = [
+        ["*" * (name == contexts.current), name, printable_addresses(it.endpoints or ()), _shown(it)]
+        for name, it in targets
+    ]
     return Result(facts, Table(["", "NAME", "BROKERS", "CREDENTIALS"], rows))
 
 
@@ -183,5 +187,7 @@ def _shown(target: Target) -> str:
 def _as_dict(target: Target, **more: Any) -> dict[str, Any]:
     names = ("endpoints", "ca", "cert", "key", "token_file")
     found = more | {name: str(value) for name in names if (value := getattr(target, name))}
+    if target.endpoints:
+        found["endpoints"] = printable_addresses(target.endpoints)
     found |= {name: "*** (no path)" for name in names[1:] if looks_like_secret(found.get(name))}
     return found | ({"token": "from the environment"} if target.token else {})

@@ -13,6 +13,7 @@ from holdfast.cli.framework.loading import load_client
 from holdfast.cli.framework.options import CONTEXT
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.printing import note
+from holdfast.common.addresses import printable_addresses
 from holdfast.text import shell
 
 _GRACE_SECONDS = 30.0
@@ -122,7 +123,7 @@ def _load(target: str) -> holdfast.Client | holdfast.SyncClient:
 
 
 def _way_to_cluster(command: str, addresses: str, context: str | None) -> str:
-    chosen = {"HOLDFAST_CONTEXT": context, "HOLDFAST_ENDPOINTS": addresses}
+    chosen = {"HOLDFAST_CONTEXT": context, "HOLDFAST_ENDPOINTS": printable_addresses(addresses)}
     variables = " ".join(f"{name}={shell.quoted(value)}" for name, value in chosen.items() if value)
     return (
         "the program's connect() chooses a worker's cluster. If that call names none, use the environment: "

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from holdfast.cli.framework.options import CONNECTS, CONTEXT, ENDPOINTS, PINNED, REPLAY
+from holdfast.common.addresses import printable_addresses
 from holdfast.text.shell import quoted
 
 #: Brokers of all releases introduce a command that the caller may not run with these words.
@@ -60,6 +61,7 @@ def chosen_options() -> dict[str, str]:
     if CONNECTS.get() and context is None and PROJECT.get() is None:
         context = os.environ.get("HOLDFAST_CONTEXT")
         endpoints = endpoints or os.environ.get("HOLDFAST_ENDPOINTS", "")
+    endpoints = printable_addresses(endpoints)
     return {name: value for name, value in (("--context", context), ("--endpoint", endpoints)) if value}
 
 

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 DEFAULT_ENDPOINTS = ",".join(LOCAL)
 #: Stands for the addresses if the command line has no ``--endpoint``.
 _NOT_GIVEN = ""
+#: A command looks up its addresses several times, and gives this warning about them only once.
+_WARNED: ContextVar[str] = ContextVar("warned", default="")
 #: The value of ``--context``, which may stand before the command or behind it.
 CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
 #: The value of ``--endpoint``. A confirmation prompt uses it to name the cluster.
@@ -171,21 +173,21 @@ def find_target(endpoints: str) -> tuple[list[str], Target]:
 
 
 def split_endpoints(text: str) -> list[str]:
-    """Split the value of ``--endpoint`` into addresses.
+    """Return the usable addresses in the value of ``--endpoint``, and warn once of the others.
 
     Raises:
-        typer.BadParameter: the text has no address, or an address lacks its port.
+        typer.BadParameter: the text has no usable address.
     """
-    found = [part.strip() for part in text.split(",") if part.strip()]
-    for part in found:
-        host, _, port = part.rpartition(":")
-        if not host or not port.isdecimal() or not 0 < int(port) < 65536:
-            raise typer.BadParameter(
-                f"{part!r} is not host:port with a port of 1 to 65535.", param_hint="'--endpoint'"
-            )
-    if not found:
-        raise typer.BadParameter("it names no broker.", param_hint="'--endpoint'")
-    return found
+    from holdfast.cli.output.printing import note
+    from holdfast.common.addresses import sort_addresses
+
+    found = sort_addresses(text)
+    if not found.usable:
+        raise typer.BadParameter(found.problem, param_hint="'--endpoint'")
+    if found.warning and found.warning != _WARNED.get():
+        _WARNED.set(found.warning)
+        note(f"warning: {found.warning}")
+    return found.usable
 
 
 def record_place(text: str, argument: str) -> places.Place:

@@ -11,6 +11,7 @@ import typer
 from holdfast.cli.framework.addressing import chosen_options
 from holdfast.cli.framework.options import CONNECTS, CONTEXT, ENDPOINTS, PINNED, find_target
 from holdfast.cli.output.printing import note
+from holdfast.common.addresses import printable_addresses, sort_addresses
 from holdfast.contexts.file import ContextFile, find_chosen, from_environment
 from holdfast.contexts.target import PROJECT, Target
 from holdfast.errors import ConfigurationError
@@ -36,9 +37,10 @@ def keeping_cluster(endpoints: str) -> Iterator[None]:
     PINNED.set((chosen, options))
     for name, other in ("HOLDFAST_ENDPOINTS", variables), ("HOLDFAST_CONTEXT", context):
         if name in imported and _addresses(other.endpoints).isdisjoint(_addresses(chosen.endpoints)):
+            value = printable_addresses(imported[name]) if other is variables else imported[name]
             note(
-                f"warning: the imported code sets {name} to {imported[name]!r}, but this command stays with "
-                f"the cluster that you have chosen, at {chosen.endpoints}"
+                f"warning: the imported code sets {name} to {value!r}, but this command stays with "
+                f"the cluster that you have chosen, at {printable_addresses(chosen.endpoints or ())}"
             )
 
 
@@ -58,6 +60,4 @@ def _context_of(variables: Mapping[str, str]) -> Target:
 
 
 def _addresses(endpoints: str | Sequence[str] | None) -> set[str]:
-    return {
-        each.strip() for each in (endpoints.split(",") if isinstance(endpoints, str) else endpoints or ())
-    }
+    return set(sort_addresses(endpoints or ()).usable)

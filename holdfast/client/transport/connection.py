@@ -38,13 +38,13 @@ from holdfast.client.transport.slow_link import SLOW_SECONDS, LinkState, Timeout
 from holdfast.client.transport.throttle import Throttle
 from holdfast.client.transport.turns import Turns, takes_turns
 from holdfast.client.transport.wake_check import check_after_sleep
+from holdfast.common.addresses import parse_endpoints
 from holdfast.common.name_check import NameCheck
 from holdfast.common.tasks import cancel, log_crash
 from holdfast.errors import (
     ClosedError,
     DeadlineExceededError,
     HoldfastError,
-    InvalidArgumentError,
     NoLeaderError,
     OverloadedError,
     PermissionDeniedError,
@@ -109,23 +109,6 @@ class Tries:
     timeouts: Timeouts = field(default_factory=Timeouts)
 
 
-def parse_endpoints(endpoints: str | Sequence[str]) -> list[str]:
-    """Return the distinct addresses in ``"a:1,b:2"`` or ``["a:1", "b:2"]``.
-
-    Raises:
-        InvalidArgumentError: there is no address, or an address is not host:port.
-    """
-    parts = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
-    found = list(dict.fromkeys(part.strip() for part in parts if part.strip()))
-    if not found:
-        raise InvalidArgumentError("connect() needs at least one host:port", metadata={"field": "endpoints"})
-    for address in found:
-        host, _, port = address.rpartition(":")
-        if not host or not port.isdigit() or not 0 < int(port) < 65536:
-            raise InvalidArgumentError(f"{address!r} is not host:port", metadata={"field": "endpoints"})
-    return found
-
-
 class Connection:
     """Holds the channels to a cluster's brokers, and tracks the leader.
 
@@ -136,7 +119,7 @@ class Connection:
         self, endpoints: str | Sequence[str], options: ClientOptions, effects: Effects = REAL
     ) -> None:
         self.effects = effects
-        self._seeds = parse_endpoints(endpoints)
+        self._seeds = parse_endpoints(endpoints).usable
         self._options = options
         self._credentials = effects.credentials(options)
         self._endpoints: dict[str, Endpoint] = {}

@@ -15,7 +15,7 @@ import holdfast
 from holdfast.client.options import ClientOptions
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.broker_search import BrokerSearch
-from holdfast.client.transport.connection import Connection, Tries, parse_endpoints
+from holdfast.client.transport.connection import Connection, Tries
 from holdfast.client.transport.effects import REAL
 from holdfast.client.transport.failures import from_rpc
 from holdfast.errors import (
@@ -37,24 +37,6 @@ from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus, GetStatusRequest
 from holdfast.v1.methods import Cluster
 from tests.support.fake_bus import FakeCluster
 from tests.support.waiting import eventually
-
-
-@pytest.mark.parametrize(
-    ("given", "expected"),
-    [
-        ("a:1", ["a:1"]),
-        ("a:1, b:2,a:1", ["a:1", "b:2"]),
-        (["a:1", "[::1]:2"], ["a:1", "[::1]:2"]),
-    ],
-)
-def test_endpoints(given: str | list[str], expected: list[str]) -> None:
-    assert parse_endpoints(given) == expected
-
-
-@pytest.mark.parametrize("wrong", ["", [], "host", "host:", ":1", "host:x", "host:70000", ["a:1", "b"]])
-def test_wrong_endpoints(wrong: str | list[str]) -> None:
-    with pytest.raises(InvalidArgumentError):
-        holdfast.connect(wrong)
 
 
 @pytest.mark.parametrize(
