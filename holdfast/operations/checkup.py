@@ -24,7 +24,7 @@ from holdfast import (
 from holdfast.common.feature_levels import ARCHIVE, REPLAYS, VIEW_GRANTS
 from holdfast.common.identities import Action
 from holdfast.errors import HoldfastError, PermissionDeniedError, UnauthenticatedError, UnknownGroupError
-from holdfast.operations import findings
+from holdfast.operations import findings, links
 from holdfast.operations.archive import of_archive
 from holdfast.operations.data_files import of_hints, of_slack
 from holdfast.operations.disks import (
@@ -254,7 +254,7 @@ class _Checks:
         # Ask again if the leader is silent, because the followers may be about to replace a frozen leader.
         for _ in range(2):
             health, history = await asyncio.gather(
-                self.attempt(self._bus.cluster_health()), self.attempt(self._bus.activity())
+                self.attempt(links.health_after_election(self._bus)), self.attempt(self._bus.activity())
             )
             activity = Activity() if isinstance(history, HoldfastError) else history
             asks_all = self._bus.options.discover

@@ -24,6 +24,7 @@ from holdfast.common import held_marks
 from holdfast.common.repartitioning import is_repartitioning
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.contexts.target import FileName
+from holdfast.operations import links
 from holdfast.text.diagnoses import BEHIND_SECONDS, keeps_crashing
 from holdfast.text.plain_text import plain, preview, readable
 from holdfast.text.rounding import duration
@@ -182,7 +183,7 @@ def of_replication(health: ClusterHealth) -> Iterator[Finding]:
     leader = health.leader
     if leader is None or health.may_fail is None or health.problem:
         return
-    cut_off = {member.node_id for member in leader.members if not member.connected}
+    cut_off = links.cut_off(health)
     for broker in health.brokers:
         if broker.info is not None and broker.node_id in cut_off:
             title = f"The leader cannot reach broker {broker.node_id}"

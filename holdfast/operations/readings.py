@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from holdfast import Activity
 from holdfast.operations.findings import EXPIRY, FULL_SHARE, Finding
+from holdfast.text.advice import MTU_ADVICE
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command
 
@@ -44,6 +45,11 @@ RULES = {
         lambda share: share > FULL_SHARE,
         "Broker {subject} uses {value:.0%} of its limit of subscriptions",
         "Raise delivery.max_sessions, or run fewer workers with more concurrency.",
+    ),
+    "link_timeouts": _Rule(
+        bool,
+        "The link between brokers {subject} keeps timing out, although each new handshake succeeds",
+        f"{MTU_ADVICE} This finding ends five minutes after the last timeout.",
     ),
     "clock_jump": _Rule(
         bool,

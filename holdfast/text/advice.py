@@ -72,3 +72,9 @@ def group_pause_news(group: str, *, is_paused: bool) -> str:
     if not is_paused:
         return "the group has been resumed"
     return f"the group is paused, and delivers no records until `holdfast group resume {group}`"
+
+
+MTU_ADVICE = (
+    "The network probably drops large packets. Check the MTU between the brokers: on Linux, "
+    "`ping -M do -s SIZE PEER` must get answers, where SIZE is the interface's MTU minus 28, or 48 with IPv6."
+)

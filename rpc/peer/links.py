@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import selectors
 import socket
 from collections import deque
@@ -12,7 +13,7 @@ from typing import Protocol
 
 from holdfast.rpc.peer.framing import FrameDecoder
 from holdfast.rpc.peer.resolver import Address
-from holdfast.rpc.peer.sockets import GONE
+from holdfast.rpc.peer.sockets import GONE, was_unanswered
 
 _READ_BYTES = 1 << 18
 _PARTS_AT_ONCE = 64
@@ -78,6 +79,7 @@ class Link:
         "_selector",
         "address",
         "decoder",
+        "has_timed_out",
         "inbound",
         "names",
         "node_id",
@@ -119,6 +121,8 @@ class Link:
         self.partial_since: float | None = None
         #: The broker names in the peer's certificate, or None if the link is in plain text.
         self.names: frozenset[str] | None = None
+        #: The system has given up the connection, because the peer acknowledged nothing.
+        self.has_timed_out = False
 
     @property
     def host(self) -> str:
@@ -148,9 +152,9 @@ class Link:
                 sent = self.stream.sendmsg(parts)
             except BlockingIOError:
                 pass
-            except OSError:
-                # Ignore the error here. The selector reports it too, and ``poll`` then closes the link.
-                pass
+            except OSError as error:
+                # Only note the error here. The selector reports it too, and ``poll`` then closes the link.
+                self._lost(error)
         for part in parts:
             if sent >= len(part):
                 sent -= len(part)
@@ -182,7 +186,7 @@ class Link:
         except BlockingIOError:
             return
         except OSError as error:
-            raise _lost(error) from error
+            raise self._lost(error) from error
         self.watch(selectors.EVENT_READ)
 
     def receive(self) -> bytes | None:
@@ -196,9 +200,10 @@ class Link:
         except BlockingIOError:
             return None
         except OSError as error:
-            raise _lost(error) from error
+            raise self._lost(error) from error
         if not data:
-            raise LinkLost("closed by the peer", gone=True)
+            self.has_timed_out |= was_unanswered(self.stream.fileno())
+            raise LinkLost("timed out" if self.has_timed_out else "closed by the peer", gone=True)
         return data
 
     def close(self) -> None:
@@ -209,6 +214,6 @@ class Link:
         self._out.clear()
         self.out_bytes = 0
 
-
-def _lost(error: OSError) -> LinkLost:
-    return LinkLost(str(error), gone=error.errno in GONE)
+    def _lost(self, error: OSError) -> LinkLost:
+        self.has_timed_out |= error.errno == errno.ETIMEDOUT or was_unanswered(self.stream.fileno())
+        return LinkLost(str(error), gone=error.errno in GONE)

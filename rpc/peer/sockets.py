@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import errno
 import socket
+import sys
+from contextlib import suppress
 
 from holdfast.errors import PortInUseError
 from holdfast.rpc.peer.resolver import Address
 
 #: These errors mean that the peer's process is gone, as opposed to a silent network.
 GONE = frozenset((errno.ECONNRESET, errno.ECONNREFUSED, errno.EPIPE, errno.ECONNABORTED))
+#: Linux repeats a packet after 0.2, 0.6 and 1.4 s, so ordinary losses rarely need this many repeats.
+_REPEATS_IN_VAIN = 3
 
 
 def listen(host: str, port: int) -> socket.socket:
@@ -62,6 +66,19 @@ def tune(sock: socket.socket) -> None:
     ):
         if hasattr(socket, option):
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+
+
+def was_unanswered(descriptor: int) -> bool:
+    """Tell whether a connection that has ended was repeating a packet in vain. Only Linux says so.
+
+    Some releases of Python report a TLS connection that has timed out as closed, and hide the errno.
+    """
+    if sys.platform == "linux":
+        with suppress(OSError), socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as copy:
+            # These are the first three bytes of `struct tcp_info`.
+            _state, _congestion, retransmits = copy.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)
+            return retransmits >= _REPEATS_IN_VAIN
+    return False
 
 
 def split(address: str) -> tuple[str, int]:

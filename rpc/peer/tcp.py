@@ -32,6 +32,7 @@ from holdfast.cluster.ports import (
 )
 from holdfast.errors import PortInUseError
 from holdfast.rpc.peer import sockets
+from holdfast.rpc.peer.breaks import Breaks
 from holdfast.rpc.peer.dialling import Peer, Peers
 from holdfast.rpc.peer.framing import FramingError, frame_parts
 from holdfast.rpc.peer.handshake import FOREIGN, Handshake
@@ -127,6 +128,7 @@ class TcpTransport:
         self._listen_at: float | None = None  # A paused listener resumes at this time.
         self._recheck_at = 0.0
         self._strangers = Strangers()
+        self._breaks = Breaks()
         self._short = False  # The system had no descriptor for the last connection.
         self._wake_read, self._wake_write = socket.socketpair()
         self._wake_read.setblocking(False)
@@ -155,6 +157,10 @@ class TcpTransport:
         peer = self._peers.known.get(node_id)
         link = None if peer is None else peer.link
         return None if link is None else link.host
+
+    def timing_out(self) -> list[str]:
+        """List the peers whose links keep timing out after good handshakes; from any thread."""
+        return self._breaks.timing_out(self._clock.monotonic())
 
     def attach(self, greeter: Greeter) -> None:
         self._handshake.greeter = greeter
@@ -503,6 +509,7 @@ class TcpTransport:
         self._resolver.forget(peer.host, peer.port)
         how = ", in plain text" if self._tls is not None and link.names is None else ""
         self._log_link(peer, hello.node_id, f"link to {hello.node_id} made{how}")
+        self._breaks.made(hello.node_id, self._clock.monotonic())
         if link.inbound:
             link.write(self._handshake.hello())
         self._events.append(PeerConnected(hello.node_id, hello.client_address, hello, frame.boot_id))
@@ -606,6 +613,7 @@ class TcpTransport:
             peer.turn()
         if peer.link is link:
             self._log_link(peer, node_id, f"link to {node_id} lost: {why}")
+            self._breaks.lost(node_id, self._clock.monotonic(), has_timed_out=link.has_timed_out)
             peer.link = None
             self._events.append(PeerDisconnected(node_id, refused=gone))
         self._peers.put_off(node_id, self._clock.monotonic())

@@ -489,6 +489,8 @@ class Broker:
         yield "sessions", "", services[SubscribeService].sessions / self.settings.delivery.max_sessions
         yield "open_files", "", descriptors.in_use() / self.open_files.limit
         yield "issuer_fails", "", bool(self._issuer and self._issuer.failure)
+        for peer in self._transport.timing_out() if self._transport else ():
+            yield "link_timeouts", " and ".join(sorted((services.node.topology.node_id, peer))), True
         for identity, seconds in self._certified.in_use() if self._certified else ():
             if services.node.policy.shows_identity(identity):
                 yield "client_certificate", identity, seconds

@@ -253,8 +253,10 @@ def _diagnose(status: EngineStatus) -> tuple[str, list[str]]:
     else:
         but = f" (not {_names(away)})" if away else ""
         what = (
-            f"enough brokers are connected{but}, but they elect no leader. Look for errors in the logs of "
-            "all brokers"
+            f"enough brokers are connected{but}, but this broker hears of no leader. If `holdfast cluster "
+            "status` shows a leader, the other brokers still serve: repair the network between it and this "
+            "broker. If links keep timing out, check the MTU. Otherwise look for errors in the logs of all "
+            "brokers"
         )
     return what, away
 

@@ -17,8 +17,10 @@ from holdfast.cli.output.cluster_health import check_health
 from holdfast.client.transport.survey import NoAnswer, Survey
 from holdfast.errors import FailedPreconditionError, NoLeaderError, UnavailableError
 from holdfast.operations.findings import of_replication
+from holdfast.operations.links import health_after_election
 from holdfast.v1 import cluster_pb2
 from holdfast.v1.methods import Cluster
+from tests.support.clocks import in_virtual_time
 
 LEADER, FOLLOWER = 3, 1
 REFUSED = NoAnswer(UnavailableError(""), grpc.StatusCode.UNAVAILABLE, "connection refused")
@@ -167,3 +169,16 @@ def test_a_broker_that_answers_but_does_not_replicate_is_a_finding(answers) -> N
     answers["n2"].members[0].connected, answers["n3"].joining = False, True
     titles = [finding.title for finding in of_replication(health_at("n1"))]
     assert titles == ["The leader cannot reach broker n1", "Broker n3 does not vote yet"]
+
+
+@pytest.mark.parametrize("is_election", [False, True])
+@in_virtual_time
+async def test_a_connected_broker_that_knows_no_leader_is_a_finding_unless_it_hears_of_one_soon(
+    answers, is_election
+) -> None:
+    three(answers)
+    answers["n1"].leader_id = ""
+    if is_election:
+        asyncio.get_running_loop().call_later(0.5, setattr, answers["n1"], "leader_id", "n2")
+    titles = [finding.title for finding in of_replication(await health_after_election(connect("n2:1")))]
+    assert titles == ([] if is_election else ["The leader cannot reach broker n1"])

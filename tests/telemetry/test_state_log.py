@@ -72,7 +72,8 @@ def test_a_lost_majority_is_logged_at_its_start_and_at_its_end(caplog: pytest.Lo
 @pytest.mark.parametrize(
     ("seen", "text"),
     [
-        (status("n2", leader=None), "enough brokers are connected (not n3), but they elect no leader. Look"),
+        (status("n2", leader=None), "enough brokers are connected (not n3), but this broker hears of no"),
+        (status("n2", "n3", leader=None), "If links keep timing out, check the MTU"),
         (status("n2", leader=None, joining=True), "before all others have answered. It cannot reach n3"),
         (status("n2", "n3", leader=None, joining=True), "may not vote yet. If its volume is not mounted"),
         (

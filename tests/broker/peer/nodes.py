@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import random
 import time
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 from holdfast.cluster.ports import PeerActive, TransportEvent
 from holdfast.rpc.peer.tcp import TcpTransport
@@ -65,3 +67,9 @@ def pump(nodes: list[Node], until: Callable[[], bool], seconds: float = 5.0) -> 
 
 def message(text: bytes) -> peer_pb2.PeerFrame:
     return peer_pb2.PeerFrame(forward_request=peer_pb2.ForwardRequest(id=7, op=text))
+
+
+def time_out(transport: TcpTransport, node_id: str) -> None:
+    """Have the next read from a peer fail, as it does when the system gives up a connection."""
+    stream = (link := transport._peers.known[node_id].link).stream
+    link.stream = Mock(wraps=stream, **{"recv.side_effect": OSError(errno.ETIMEDOUT, "Connection timed out")})

@@ -5,6 +5,7 @@ import logging
 import random
 import selectors
 import socket
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -14,11 +15,12 @@ import pytest
 from holdfast.chaos.ports import free_ports
 from holdfast.cluster.ports import PeerConnected, PeerDisconnected, PeerMessage
 from holdfast.errors import PortInUseError
+from holdfast.rpc.peer.breaks import Breaks
 from holdfast.rpc.peer.framing import encode_frame
 from holdfast.rpc.peer.tcp import MAX_PENDING
 from holdfast.v1 import peer_pb2
 
-from .nodes import Node, message, pump
+from .nodes import Node, message, pump, time_out
 from .raw_connections import stranger
 
 pytestmark = pytest.mark.usefixtures("links")
@@ -288,3 +290,48 @@ def test_links_name_their_peer_and_do_not_fill_the_log(caplog: pytest.LogCapture
     assert (
         lines[-1].getMessage().endswith("; the link is unstable, so its changes are not logged for a minute")
     )
+
+
+def test_links_that_keep_timing_out_after_good_handshakes_suggest_the_mtu(pair, caplog) -> None:
+    a, b = pair
+    for expected in [], ["b"], ["b"]:
+        a.seen.clear()
+        time_out(a.transport, "b")
+        b.transport.send("a", message(b"x"))
+        pump([a, b], lambda: any(isinstance(event, PeerConnected) for event in a.seen))
+        assert a.transport.timing_out() == expected
+        a.clock.skipped += 4
+    [warning] = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
+    assert warning.startswith("links to b keep timing out")
+    assert "MTU" in warning
+    a.clock.skipped += 300
+    assert a.transport.timing_out() == b.transport.timing_out() == []
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux counts the repeats of a packet")
+@pytest.mark.parametrize("repeats", [0, 4])
+def test_a_link_that_ends_without_an_errno_has_timed_out_if_it_was_repeating(pair, repeats, monkeypatch):
+    a, b = pair
+    link, getsockopt = a.transport._peers.known["b"].link, socket.socket.getsockopt
+
+    def with_repeats(sock, level, option, *size):
+        found = getsockopt(sock, level, option, *size)
+        return found[:2] + bytes([found[2] + repeats]) if size else found
+
+    monkeypatch.setattr(socket.socket, "getsockopt", with_repeats)
+    b.transport.close()
+    pump([a], lambda: link.closed)
+    assert link.has_timed_out == bool(repeats)
+
+
+@pytest.mark.parametrize(
+    ("lost_at", "pause", "has_timed_out"),
+    [((0, 60), 20, True), ((0, 0.5), 0.1, True), ((0, 60), 0.1, False), ((0, 400), 0.1, True)],
+    ids=["two outages", "one short outage", "no timeout", "rare timeouts"],
+)
+def test_other_breaks_of_links_do_not_suggest_the_mtu(lost_at, pause, has_timed_out, caplog) -> None:
+    breaks = Breaks()
+    for node_id, now in zip("bc", lost_at, strict=True):
+        breaks.lost(node_id, now, has_timed_out=has_timed_out)
+        breaks.made(node_id, now + pause)
+    assert breaks.timing_out(now + pause) == caplog.messages == []

@@ -22,6 +22,7 @@ from holdfast.cluster.state import totals
 from holdfast.cluster.state.limits import limits_of
 from holdfast.operations import findings
 from holdfast.rpc.node import descriptors
+from holdfast.rpc.peer import breaks
 from holdfast.rpc.peer.tcp import TcpTransport
 from holdfast.rpc.process import wiring
 from holdfast.rpc.process.broker import Broker
@@ -35,6 +36,7 @@ from holdfast.storage.identity import open_existing
 from holdfast.storage.partitions import scan_states, write_state
 from holdfast.storage.port import Table
 from holdfast.v1.methods import Cluster, Monitoring
+from tests.broker.peer.nodes import time_out
 from tests.support.single_records import publish_singly
 from tests.support.steady_machine import timed_write
 from tests.support.waiting import eventually
@@ -122,6 +124,19 @@ async def a_broker_that_only_clients_reach(scene):
     assert node_id in (yield).title
     scene.patch.undo()
     await scene.start(node_id, members=members, peer_listen=own)
+
+
+@row("link_timeouts")
+async def a_network_that_drops_large_packets(scene):
+    await scene.begin(3)
+    leader, node_id = (await scene.bus.status()).leader_id, await scene.follower()
+    transport = scene.brokers[node_id]._transport
+    scene.patch.setattr(breaks, "_APART_SECONDS", 0.0)
+    time_out(transport, leader)
+    finding = yield
+    assert " and ".join(sorted((leader, node_id))) in finding.title
+    assert "MTU" in finding.advice
+    scene.patch.setattr(breaks, "_KEPT_SECONDS", 0.0)
 
 
 @row("joining")
