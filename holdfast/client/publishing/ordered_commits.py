@@ -82,7 +82,7 @@ class OrderedCommits:
         except TimeoutError:
             text = f"no answer within {part.timeout:g} s; the transaction may have committed"
             size = 0 if call.merge is None else call.merge.size
-            part.connection.link.timed_out(size)
+            part.connection.link.shrink(size)
             raise DeadlineExceededError(part.connection.link.explain(text, size)) from None
 
     def _leave(self, part: Commit, call: _Call, names: set[tuple[str, str]]) -> None:

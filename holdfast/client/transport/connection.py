@@ -355,7 +355,7 @@ class Connection:
     ) -> _Response:
         """Send a request of ``size`` bytes, with which ``load`` bytes are in flight, for ``most`` seconds."""
         endpoint = self._for_writes() if isinstance(request, _WRITES) else self.any()
-        began, sent_at = _loop_time(), math.inf
+        began, sent_at, may_be_link = _loop_time(), math.inf, False
         timeout = max(min(timeout, try_seconds), 0.001)
         travel = max(0.0, min(tries.timeouts.travel_seconds(size), most - timeout))
         try:
@@ -382,10 +382,7 @@ class Connection:
             if is_timeout(failure):
                 tries.timeouts.note(self.link, load, _loop_time() - sent_at)
                 # A broker that ignores even the status call is down, whatever the link's speed.
-                self.link.is_outage |= sent_at == math.inf and _loop_time() - began >= SLOW_SECONDS
-                error = type(error)(self.link.explain(error.message, size), metadata=error.metadata)
-                self.failed(endpoint, error)
-                raise error from None
+                may_be_link = sent_at < math.inf or _loop_time() - began < SLOW_SECONDS
         except grpc.aio.UsageError as failure:
             raise ClosedError("the client has been closed") from failure
         except asyncio.CancelledError as cancelled:
@@ -396,7 +393,10 @@ class Connection:
             error = replaced
         except UnavailableError as own:
             error = own
-        self.link.is_outage |= error.retriable
+        if may_be_link:
+            error = type(error)(self.link.explain(error.message, size), metadata=error.metadata)
+        elif error.retriable:
+            self.link.is_outage = True
         self.failed(endpoint, error)
         raise error
 

@@ -74,15 +74,21 @@ class LinkState:
 
     def timed_out(self, size: int) -> None:
         """Note that a request got no answer in time. A small request says nothing about the link's speed."""
+        self.shrink(size)
         if is_large(size):
-            self.request_bytes, self._turns_until = _SMALL_BYTES, self._now() + _TURNS_SECONDS
+            self._turns_until = self._now() + _TURNS_SECONDS
+
+    def shrink(self, size: int) -> None:
+        """Note a late request that brokers may have held back. New ones get small, but take no turns."""
+        if is_large(size):
+            self.request_bytes = _SMALL_BYTES
 
     def answered(self, size: int, seconds: float) -> None:
         """Note how long the answer to a request took. ``size`` includes the requests that were before it."""
         self.is_outage = False
         if seconds < SLOW_SECONDS:
             self.request_bytes = max(self.request_bytes, min(2 * size + _MARGIN_BYTES, _FULL_BYTES))
-        elif is_large(size):
+        elif is_large(size) and self._now() < self._turns_until:
             self._turns_until = self._now() + _TURNS_SECONDS
 
     def explain(self, message: str, size: int) -> str:

@@ -62,6 +62,7 @@ class Turns:
                 await asyncio.wait([turn.begun], timeout=timeout)
             if not turn.begun.done():
                 text = "the request has waited for its turn behind other large requests"
+                text += ", which the brokers have not served" if self._link.is_outage else ""
                 raise DeadlineExceededError(self._link.explain(text, self._in_flight + size))
             yield turn.begun.result()
         finally:

@@ -53,7 +53,16 @@ async def test_slow_answers_keep_the_turns_and_quick_ones_double_the_room():
 async def test_the_turns_end_two_minutes_after_the_last_sign_of_a_slow_link():
     link = Link()
     await asyncio.sleep(121)
-    assert await link.send_all(3, seconds=4) == [0, 0, 0]
+    for _ in range(2):
+        assert await link.send_all(3, seconds=4) == [0, 0, 0]
+
+
+@in_virtual_time
+async def test_transactions_that_brokers_hold_back_start_no_turns():
+    link = Link(has_timed_out=False)
+    link.state.shrink(SIZE)
+    for _ in range(2):
+        assert await link.send_all(3, seconds=4) == [0, 0, 0]
 
 
 @in_virtual_time
