@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from holdfast.text.sizes import human_bytes
 
 #: Time limits assume that a link carries at least this much, which is about 0.26 Mbit/s.
-_BYTES_PER_SECOND = 32 << 10
+LEAST_BYTES_PER_SECOND = 32 << 10
 #: Every fixed limit has room for a message of this size, so a small call leaves a frozen broker soon.
 _SMALL_BYTES = 32 << 10
 #: After a timeout, the client allows for this many bytes that it cannot count: the answer, and other traffic.
@@ -121,4 +121,4 @@ class Timeouts:
         After a timeout, first check that the broker answers a status call. Otherwise the attempt could wait
         this long for a frozen broker.
         """
-        return (max(0, size - _SMALL_BYTES) + self.count * _UNSEEN_BYTES) / _BYTES_PER_SECOND
+        return (max(0, size - _SMALL_BYTES) + self.count * _UNSEEN_BYTES) / LEAST_BYTES_PER_SECOND

@@ -7,11 +7,12 @@ Side by side, they share the link, time out together, and start again together. 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from holdfast.client.transport.slow_link import LinkState
+from holdfast.client.transport.slow_link import LEAST_BYTES_PER_SECOND, LinkState
 from holdfast.errors import DeadlineExceededError
 
 #: A request up to this size never waits, so that events, acks and lookups do not queue behind a backlog.
@@ -21,6 +22,8 @@ _PASSING_BYTES = 8 << 10
 _ENOUGH_SECONDS = 15.0
 #: A waiting request with less time left is not sent, because its bytes would only delay the next requests.
 _LEAST_SECONDS = 0.1
+#: The speed of the latest answer counts for this long, because the link may have become slow since.
+_MEASURED_SECONDS = 30.0
 
 
 def takes_turns(size: int) -> bool:
@@ -34,14 +37,21 @@ class _Turn:
     deadline: float
     #: The result is the bytes in flight when the turn began, including its own.
     begun: asyncio.Future[int]
+    has_ended: bool = False
 
 
 class Turns:
-    """Keeps the requests in flight within what the link has room for. One request may always be in flight."""
+    """Keeps the requests in flight within what the link has room for. One request may always be in flight.
+
+    A turn ends with its attempt, or when its bytes must have arrived. Brokers hold a transaction back at a
+    topic's limit, which looks like a slow link, and such a transaction must not delay other topics for long.
+    """
 
     def __init__(self, link: LinkState) -> None:
         self._link = link
         self._in_flight = 0
+        #: The bytes per second that the latest answer has proved, and the time of that answer.
+        self._speed, self._measured_at = 0.0, -math.inf
         #: This dict is an ordered set. Each turn has a caller that waits, and leaves at its deadline.
         self._waiting: dict[_Turn, None] = {}
 
@@ -64,13 +74,30 @@ class Turns:
                 text = "the request has waited for its turn behind other large requests"
                 text += ", which the brokers have not served" if self._link.is_outage else ""
                 raise DeadlineExceededError(self._link.explain(text, self._in_flight + size))
-            yield turn.begun.result()
+            load, began = turn.begun.result(), loop.time()
+            arrival = loop.call_later(self._longest_travel(load, began), self._end, turn)
+            try:
+                yield load
+            finally:
+                arrival.cancel()
+            self._measured_at = loop.time()
+            self._speed = load / max(self._measured_at - began, 0.001)
         finally:
             if turn.begun.done():
-                self._in_flight -= size
-                self._admit()
+                self._end(turn)
             else:
                 del self._waiting[turn]
+
+    def _longest_travel(self, size: int, now: float) -> float:
+        """Return the seconds that so many bytes need at half the measured speed, or else at the least one."""
+        speed = self._speed / 2 if now < self._measured_at + _MEASURED_SECONDS else 0.0
+        return size / max(speed, LEAST_BYTES_PER_SECOND)
+
+    def _end(self, turn: _Turn) -> None:
+        if not turn.has_ended:
+            turn.has_ended = True
+            self._in_flight -= turn.size
+            self._admit()
 
     def _admit(self) -> None:
         """Begin the turns for which there is room now."""

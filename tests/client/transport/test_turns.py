@@ -9,7 +9,7 @@ from holdfast.client.transport.turns import Turns
 from holdfast.errors import DeadlineExceededError
 from tests.support.clocks import in_virtual_time
 
-SIZE = 100_000
+SIZE = 200_000
 
 
 class Link:
@@ -22,10 +22,10 @@ class Link:
         if has_timed_out:
             self.state.timed_out(SIZE)
 
-    async def send(self, seconds=1, timeout=30):
+    async def send(self, seconds=1, timeout=30, size=SIZE):
         """Return how long the request has waited for its turn."""
         began = self.now()
-        async with self.turns.take(SIZE, timeout) as load:
+        async with self.turns.take(size, timeout) as load:
             waited = round(self.now() - began)
             await asyncio.sleep(seconds)
             self.state.answered(load, seconds)
@@ -68,7 +68,7 @@ async def test_transactions_that_brokers_hold_back_start_no_turns():
 @in_virtual_time
 async def test_a_request_with_enough_time_goes_before_one_that_would_waste_its_turn():
     link = Link()
-    first, old = asyncio.create_task(link.send(25)), asyncio.create_task(link.send(8))
+    first, old = asyncio.create_task(link.send(25, size=5 * SIZE)), asyncio.create_task(link.send(8))
     await asyncio.sleep(20)
     assert (await link.send(8), await first) == (5, 0)
     with pytest.raises(DeadlineExceededError, match="waited for its turn"):
@@ -83,3 +83,15 @@ async def test_a_cancelled_request_passes_its_turn_on(cancelled):
     await asyncio.sleep(1)
     tasks[cancelled].cancel()
     assert await tasks[2] == (4 if cancelled else 5)
+
+
+@in_virtual_time
+async def test_a_request_that_brokers_hold_back_keeps_its_turn_only_while_its_bytes_may_travel():
+    link = Link()
+    for wait in 6, 0:  # At first the link's speed is unknown, so the least one counts.
+        link.state.timed_out(SIZE)
+        held = asyncio.create_task(link.send(seconds=30))
+        await asyncio.sleep(0)
+        assert await link.send(seconds=0.01) == wait
+        held.cancel()
+        await asyncio.wait([held])
