@@ -19,9 +19,9 @@ from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import Free, on_topic
 from holdfast.rpc.node.events import PublishHandled
 from holdfast.rpc.overload.backlog_view import describe_backlogs
+from holdfast.rpc.runtime.lag_rows import read_with_lags
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.service import Service, call
-from holdfast.rpc.services.groups.lag_rows import read_with_lags
 from holdfast.storage import partitions, topics
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow

@@ -11,8 +11,8 @@ from holdfast.cluster.names import MAX_NAME, check_name
 from holdfast.cluster.state.group_view import unknown_group
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.node.status import invalid
+from holdfast.rpc.runtime.lag_rows import read_with_lags
 from holdfast.rpc.runtime.service import Service, call
-from holdfast.rpc.services.groups.lag_rows import read_with_lags
 from holdfast.rpc.services.groups.service import page_limit, page_of_groups
 from holdfast.storage import groups, journal
 from holdfast.storage.port import Reader

@@ -91,7 +91,8 @@ class Survey:
         for status in (STUCK, RETRYING, WAITING):
             room, oldest = self.limit - len(urgent), list[Found]()
             for each in failing if room else ():
-                if len(oldest) == room and oldest[-1].rank[1:] < (each.lag.failed.earliest_us, each.lag.key):
+                earliest = each.lag.failed.earliest_us, (*each.lag.key, 0)
+                if len(oldest) == room and oldest[-1].rank[1:] < earliest:
                     break  # Every record of this partition and of the later ones is younger.
                 oldest += (
                     Found(each.lag, offset, Assessed(status, since_us), since_us)
