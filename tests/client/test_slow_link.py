@@ -340,10 +340,10 @@ def test_an_outbox_with_several_topics_drains_at_the_least_bandwidth(scene):
 def test_large_writes_take_turns_after_a_timeout(scene, write):
     async def story(bus):
         bus._connected.link.timed_out(len(LARGE))
-        writing = asyncio.ensure_future(all_of([write(bus, [LARGE]) for _ in range(3)]))
+        writes = asyncio.gather(*[write(bus, [LARGE]) for _ in range(3)])
         await asyncio.sleep(7)  # Each write needs 8 s.
         assert len(sizes) == 1
-        await writing
+        await writes
 
     sizes = scene.watch_requests()
     scene.play(story, mbit=1)
