@@ -85,7 +85,7 @@ class BadNight(Drill):
                     is_over.set()
                     await jobs
                 await mail.until_stored(Stage.NIGHT)
-                await self._judge(scene, mail)
+                await self._finish(scene, mail)
             finally:
                 # The figures of the finished phases help to explain a failure.
                 steps = {node: loop_times.read_steps(path) for node, path in self._loop_times.items()}
@@ -118,7 +118,7 @@ class BadNight(Drill):
                 await group.start_worker()
             for stage in (Stage.RESTORE, Stage.RETRY, Stage.REDRIVE):
                 await morning.mend(group, stage, "tenth-")
-            await self._judge(scene, group)
+            await self._finish(scene, group)
 
     async def _play(self, scene: Scene, morning: Morning) -> None:
         """Let the large group fail, and take the operator through the morning."""
@@ -144,9 +144,11 @@ class BadNight(Drill):
                         await morning.mend(group, stage)
                     async with morning.phase("reports-at-end"):
                         await morning.check_reports(observers, [group.totals(Stage.REDRIVE), bystander])
-            await self._judge(scene, group)
+            await self._finish(scene, group)
 
-    async def _judge(self, scene: Scene, group: Group) -> None:
+    async def _finish(self, scene: Scene, group: Group) -> None:
+        """Stop a group's worker, and judge the calls of the group's records."""
+        await group.stop_worker()
         found = await asyncio.to_thread(judge, group.kinds, group.ledger)
         self._broken += found.counts
         for promise, count in found.counts.items():
