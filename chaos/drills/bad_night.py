@@ -25,6 +25,7 @@ from holdfast.chaos.drills.scene import Drill, Scene, Target
 from holdfast.chaos.drills.target import LocalTarget
 from holdfast.chaos.drills.variables import read_release
 from holdfast.chaos.ports import free_ports
+from holdfast.chaos.security import Security
 from holdfast.cluster.levels import LATEST
 
 _JOB_INTERVAL_SECONDS = 0.2
@@ -50,6 +51,8 @@ class BadNight(Drill):
         self._broken: Counter[str] = Counter()
 
     def unable(self, target: Target) -> str:
+        if Security.shared():
+            return "the drill cannot sign in to the console of a secure cluster"
         try:
             self._release = read_release(os.environ, "DRILL_CLIENTS_OF")
         except released.MissingReleaseError as error:

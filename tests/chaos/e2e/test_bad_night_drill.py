@@ -14,6 +14,7 @@ PATIENT = {"HOLDFAST_RAFT_ELECTION_TIMEOUT_MIN_MS": "1500", "HOLDFAST_RAFT_ELECT
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.not_with_secure("the drill does not sign in to the console")
 @pytest.mark.release(but=["checkout"])
 @pytest.mark.parametrize("workers", ["checkout", "last"])
 def test_an_operator_gets_through_the_morning(tmp_path, monkeypatch, request, workers):
