@@ -60,12 +60,12 @@ from holdfast.client.transport.effects import REAL, Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.feature_level import level_of
 from holdfast.client.transport.survey import Survey
-from holdfast.common.addresses import parse_endpoints
 from holdfast.common.coroutines import mark_coroutine_function
 from holdfast.common.opening import OPENER
 from holdfast.contexts.file import find
 from holdfast.contexts.target import FileName, Target
 from holdfast.errors import ClosedError
+from holdfast.text.addresses import parse_endpoints
 
 logger = logging.getLogger(__name__)
 

@@ -3,8 +3,8 @@
 import pytest
 
 import holdfast
-from holdfast.common.addresses import sort_addresses
 from holdfast.errors import InvalidArgumentError
+from holdfast.text.addresses import sort_addresses
 from tests.support.fake_bus import FakeCluster
 
 WITH_PASSWORDS = [

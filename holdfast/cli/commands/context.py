@@ -12,8 +12,8 @@ from holdfast.cli.framework.command import command
 from holdfast.cli.framework.credential_paths import parse_credential_path
 from holdfast.cli.framework.options import find_target, split_endpoints
 from holdfast.cli.output.results import Note, Result, Table
-from holdfast.common.addresses import printable_addresses
 from holdfast.errors import FailedPreconditionError
+from holdfast.text.addresses import printable_addresses
 from holdfast.text.secret_values import looks_like_secret
 
 if TYPE_CHECKING:

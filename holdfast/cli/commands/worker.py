@@ -13,8 +13,8 @@ from holdfast.cli.framework.loading import load_client
 from holdfast.cli.framework.options import CONTEXT
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.printing import note
-from holdfast.common.addresses import printable_addresses
 from holdfast.text import shell
+from holdfast.text.addresses import printable_addresses
 
 _GRACE_SECONDS = 30.0
 

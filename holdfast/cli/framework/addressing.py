@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from holdfast.cli.framework.options import CONNECTS, CONTEXT, ENDPOINTS, PINNED, REPLAY
-from holdfast.common.addresses import printable_addresses
+from holdfast.text.addresses import printable_addresses
 from holdfast.text.shell import quoted
 
 #: Brokers of all releases introduce a command that the caller may not run with these words.

@@ -179,7 +179,7 @@ def split_endpoints(text: str) -> list[str]:
         typer.BadParameter: the text has no usable address.
     """
     from holdfast.cli.output.printing import note
-    from holdfast.common.addresses import sort_addresses
+    from holdfast.text.addresses import sort_addresses
 
     found = sort_addresses(text)
     if not found.usable:

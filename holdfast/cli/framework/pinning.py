@@ -11,10 +11,10 @@ import typer
 from holdfast.cli.framework.addressing import chosen_options
 from holdfast.cli.framework.options import CONNECTS, CONTEXT, ENDPOINTS, PINNED, find_target
 from holdfast.cli.output.printing import note
-from holdfast.common.addresses import printable_addresses, sort_addresses
 from holdfast.contexts.file import ContextFile, find_chosen, from_environment
 from holdfast.contexts.target import PROJECT, Target
 from holdfast.errors import ConfigurationError
+from holdfast.text.addresses import printable_addresses, sort_addresses
 
 
 @contextmanager

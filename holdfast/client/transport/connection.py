@@ -38,7 +38,6 @@ from holdfast.client.transport.slow_link import SLOW_SECONDS, LinkState, Timeout
 from holdfast.client.transport.throttle import Throttle
 from holdfast.client.transport.turns import Turns, takes_turns
 from holdfast.client.transport.wake_check import check_after_sleep
-from holdfast.common.addresses import parse_endpoints
 from holdfast.common.name_check import NameCheck
 from holdfast.common.tasks import cancel, log_crash
 from holdfast.errors import (
@@ -55,6 +54,7 @@ from holdfast.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
+from holdfast.text.addresses import parse_endpoints
 from holdfast.v1 import bus_pb2, cluster_pb2, topics_pb2
 from holdfast.v1.methods import Cluster, Method
 
