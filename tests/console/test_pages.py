@@ -541,6 +541,7 @@ async def test_postponed_records_look_like_waits_and_failures_do_not(shop, error
 
 async def test_counts_from_a_sample_of_the_retries_are_lower_bounds(shop, monkeypatch):
     monkeypatch.setattr("holdfast.web.pages.groups._MAX_GATHERED", 4)
+    monkeypatch.setattr("holdfast.web.pages.groups._SAMPLE", 3)
     monkeypatch.setattr("holdfast.web.pages.groups._MAX_STUCK", 1)
 
     @shop.test.subscriber("orders", group="g", ordering="none")
@@ -554,9 +555,9 @@ async def test_counts_from_a_sample_of_the_retries_are_lower_bounds(shop, monkey
     await shop.bus.publish_many("orders", range(4, 9))
     await shop.test.advance(1)
     page = words(await get(shop, "/groups/g"))
-    assert "Retries 9 at least 4 postponed, 9 parked" in page
-    assert "At least 4 postponed records" in page
-    assert "These tables cover only 5 of 9 records" in page
+    assert "Retries 9 at least 3 postponed, 9 parked" in page
+    assert "At least 3 postponed records" in page
+    assert "These tables cover only 4 of 9 records" in page
 
 
 async def test_only_the_options_that_differ_from_their_defaults_are_unfolded(shop):

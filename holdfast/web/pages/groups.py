@@ -35,6 +35,8 @@ router = APIRouter(prefix="/groups")
 _MAX_STUCK = 20
 #: The page's summary by error covers at most this many records. An action still counts and covers them all.
 _MAX_GATHERED = 2_000
+#: If a group has more, the page cannot be complete anyway, so it spares the broker and reads only this many.
+_SAMPLE = 250
 _READ_SECONDS = 5
 
 Action = Literal["retry", "dead-letter", "discard"]
@@ -66,13 +68,15 @@ async def groups(request: Request, bus: Bus, form: Form) -> Response:
 async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
     """Show a group's stuck keys, delayed records, plots, replays, partitions, members and options."""
     info, activity = await asyncio.gather(bus.group(name), attempt(bus.activity(group=name)))
+    has_many = sum(each.retrying for each in info.partitions) > _MAX_GATHERED
+    limit = _SAMPLE if has_many else _MAX_GATHERED
     lags, may_manage, diagnosis, stuck, replays, retries = await asyncio.gather(
         bus.lag(name),
         may(bus, "manage", f"group:{name}"),
         attempt(bus.diagnose_group(name)),
         attempt(bus.stuck_records(name, limit=_MAX_STUCK)),
         attempt(bus.replays(name)),
-        attempt(bus.retries(name, limit=_MAX_GATHERED)),
+        attempt(bus.retries(name, limit=limit)),
     )
     tables = tables_of(stuck if isinstance(stuck, list) else [], retries if isinstance(retries, list) else [])
     places = [row.place for table in tables for row in table.rows]
@@ -99,7 +103,7 @@ async def group(request: Request, bus: Bus, name: str, form: Form) -> Response:
         plots=[] if isinstance(activity, HoldfastError) else group_plots(activity.group_samples),
         stuck=stuck,
         retries=retries,
-        is_sample=isinstance(retries, list) and _MAX_GATHERED == len(retries) < retrying,
+        is_sample=isinstance(retries, list) and limit == len(retries) < retrying,
         max_stuck=_MAX_STUCK,
         tables=tables,
         previews=previews,
