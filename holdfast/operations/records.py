@@ -7,7 +7,16 @@ from typing import NamedTuple
 
 import msgspec
 
-from holdfast import Client, DeadLetter, FoundRecord, Record, RecordInGroup, RetryingRecord, StuckRecord
+from holdfast import (
+    Client,
+    DeadLetter,
+    FoundRecord,
+    Record,
+    RecordInGroup,
+    RetryingRecord,
+    StuckRecord,
+    TopicInfo,
+)
 from holdfast.common.tenants import tenant_in
 from holdfast.errors import HoldfastError
 from holdfast.headers import DEAD_ERRORS
@@ -29,7 +38,14 @@ async def read_one(
     Raises:
         UnknownRecordError: it was never there, or has been removed.
     """
-    parts = (await bus.topic(topic, timeout=timeout)).partition_info
+    return await read_from(bus, await bus.topic(topic, timeout=timeout), partition, offset, timeout)
+
+
+async def read_from(
+    bus: Client, info: TopicInfo, partition: int, offset: int, timeout: float | None = None
+) -> Record:
+    """Return one record of a topic that the caller has looked up, as ``read_one`` does."""
+    topic, parts = info.name, info.partition_info
     if any(it.partition == partition and it.start_offset <= offset < it.end_offset for it in parts):
         records = bus.replay(topic, start=offset, end=offset + 1, partitions=[partition], timeout=timeout)
         async with aclosing(records):

@@ -97,7 +97,7 @@ def test_a_page_stops_reading_large_values(shop, monkeypatch):
 
 def test_a_page_does_not_wait_for_a_value_that_hangs(shop, monkeypatch):
     monkeypatch.setattr(previews, "_MAX_SECONDS", 0.01)
-    monkeypatch.setattr(previews, "read_one", lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr(previews, "read_from", lambda *_: asyncio.Event().wait())
     fail(shop, ["bad"])
     assert "key-0 not loaded" in words(shown_page(shop, "/groups/g"))
 

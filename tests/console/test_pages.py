@@ -690,6 +690,14 @@ async def test_the_overview_asks_for_one_diagnosis_of_a_troubled_group(shop, mon
     assert asked.await_count == 1
 
 
+async def test_a_groups_page_looks_up_the_topic_of_its_records_once(shop, monkeypatch):
+    await shop.bus.publish_many("orders", ["first", "second", "third"], ["a", "b", "c"])
+    await shop.bus.settle(nacks=[Nack(each.token, "bad") for each in await shop.bus.receive("billing", 3)])
+    monkeypatch.setattr(shop.bus, "topic", asked := AsyncMock(wraps=shop.bus.topic))
+    assert "third" in await get(shop, "/groups/billing")
+    assert asked.await_count == 1
+
+
 async def test_missed_records_show_on_the_groups_page_and_for_a_day_in_the_overview(shop):
     await shop.bus.publish("orders", "gone")
     await shop.bus.delete_topic("orders")

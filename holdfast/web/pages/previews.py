@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from holdfast import Client
+from holdfast import Client, TopicInfo
 from holdfast.common.tenants import tenant_in
 from holdfast.errors import HoldfastError
-from holdfast.operations.records import UnknownRecordError, read_one
+from holdfast.operations.records import UnknownRecordError, read_from
 from holdfast.text.places import Place
 from holdfast.text.plain_text import preview
 from holdfast.text.task_calls import TaskCall, task_in
@@ -45,6 +45,7 @@ async def read_previews(
     """Return a preview for each place. The reads use the visitor's own permissions."""
     found = dict.fromkeys(places, Preview(missing="not loaded; open the record"))
     left, size, allowed = iter(places), 0, dict[str, bool]()
+    topics, turn = dict[str, TopicInfo](), asyncio.Lock()
 
     async def read(topic: str, partition: int, offset: int) -> Preview:
         nonlocal size
@@ -53,7 +54,11 @@ async def read_previews(
             allowed[topic] = await may(bus, "consume", f"topic:{topic}")
         if not allowed[topic]:
             return Preview(missing=f"needs consume on {topic}", may_read=False)
-        record = await read_one(bus, topic, partition, offset)
+        # Each topic is looked up once, because a broker reads all its partitions for that.
+        async with turn:
+            if topic not in topics:
+                topics[topic] = await bus.topic(topic)
+        record = await read_from(bus, topics[topic], partition, offset)
         size += len(record.value)
         tenant = tenant_in(record.key, record.headers, fair_by)
         task = task_in(record.value)
