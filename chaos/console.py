@@ -1,4 +1,4 @@
-"""Runs ``holdfast console`` as a process, for tests and benchmarks."""
+"""Runs ``holdfast console`` as a process, for tests and screenshots."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """``make bench-check``: compare this checkout with the last release, in one run.
 
 Each side has three local brokers and its own client library. The sides run the same workloads in turn, so
-both meet the same machine, and a figure is the median of the rounds' ratios. ``make bench-delivery`` does the
-same for members of groups.
+both meet the same machine, and a figure is the median of the rounds' ratios.
 
 Exit status: 0; 1 when a figure is worse than the tolerance allows; 2 when a figure could not be measured;
 130 when interrupted. With ``--quick``, no figure fails the check.

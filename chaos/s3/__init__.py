@@ -1,1 +1,1 @@
-"""Runs S3 servers on loopback, for the drill and the benchmark of the archive."""
+"""Runs S3 servers on loopback, for the drills and tests that need an object store."""

@@ -1,7 +1,7 @@
 """Serves a directory with the S3 calls that brokers make: ``python file_server.py DIR PORT LATENCY``.
 
 Unlike moto, this server keeps its objects when it is killed, and it costs too little processor time to
-distort a benchmark. It checks no signature. It prints one line for each request.
+distort a drill. It checks no signature. It prints one line for each request.
 """
 
 from __future__ import annotations
