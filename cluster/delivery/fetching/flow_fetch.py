@@ -66,7 +66,7 @@ def open_fetch(draft: Draft, flow: Flow) -> FlowFetch | None:
     """Move a flow past removed and excluded records, and return its fetch; None if it can send nothing."""
     if flow.idle:
         return None
-    group = draft.group
+    group, flow.opened_at = draft.group, draft.now
     state = partitions.read_state(draft.reader, *flow.key)
     if state is None:
         group.queue_event(Vanished(flow))

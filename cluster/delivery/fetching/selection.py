@@ -5,11 +5,12 @@ Each flow chooses its own records; see ``Flow.send_first_attempts`` and ``Flow.p
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from itertools import islice
 from math import ceil
+from operator import attrgetter
 
 from holdfast.cluster.delivery.fetching.draft import Draft
 from holdfast.cluster.delivery.fetching.fetched import Fetched
@@ -24,6 +25,8 @@ from holdfast.storage.damage import DamagedRowError
 #: If another member died or fell silent with some records, a handler holds at most this many of them. A
 #: handler with a higher concurrency may hold as many as it handles at once.
 _FEW_LOST = 16
+#: A fetch opens at most this many partitions that have only failed records, to notice their retention.
+_MOST_DRAINED = 16
 #: A breaker's trial is chosen among about this many retries: the newest of each partition.
 _TRIAL_CANDIDATES = 4_096
 
@@ -210,10 +213,12 @@ class Selection:
     def _lease_first_attempts(self, flows: Sequence[Flow]) -> None:
         """Lease records from each flow in turn, until credits or bytes run out."""
         draft, holder = self._draft, self._holder
-        turn = holder.turn % len(flows)
+        turn, left_out = holder.turn % len(flows), self._left_out(flows)
         for at in (*range(turn, len(flows)), *range(turn)):
             if draft.allowance <= 0 or draft.bytes_left <= 0 or draft.looks_left <= 0:
                 break
+            if flows[at] in left_out:
+                continue
             judged, allowance, withheld = flows[at].judged, draft.allowance, 0
             try:
                 if not self._must_rest(flows[at]) and (fetch := open_fetch(draft, flows[at])):
@@ -234,6 +239,14 @@ class Selection:
                 # Only a flow that was served passes the turn on. Otherwise the same flow would always come
                 # first, and take all that a tenant's limit allows.
                 holder.turn = at + 1
+
+    def _left_out(self, flows: Sequence[Flow]) -> Collection[Flow]:
+        """Return the drained flows that this fetch does not open. Each is opened by one of the next ones."""
+        if len(flows) <= _MOST_DRAINED:
+            return ()
+        drained = [flow for flow in flows if flow.is_drained and not flow.dying]
+        drained.sort(key=attrgetter("opened_at"))
+        return set(drained[_MOST_DRAINED:])
 
     def _lease_from(self, fetch: FlowFetch) -> None:
         """Lease the first attempts of one flow, and report what that has changed in the flow."""

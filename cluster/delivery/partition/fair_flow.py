@@ -467,9 +467,9 @@ class FairFlow(KeyedFlow):
         self.tenants.add_again(ended.tenant, ended.first)
 
     @property
-    def idle(self) -> bool:
-        """Tell whether there is nothing to deliver, and no tenant waits for its turn or for retries."""
-        return super().idle and not self.tenants.turns and not self.tenants.failing
+    def is_drained(self) -> bool:
+        """Tell whether no first attempt is left, and no tenant waits for its turn or for retries."""
+        return super().is_drained and not self.tenants.turns and not self.tenants.failing
 
     def current_pause(self) -> Pause | None:
         """Return why delivery is paused, or None; tenants that only wait for their limits are no pause."""

@@ -82,6 +82,8 @@ class FlowRows(ABC):
         self.stop = _NO_STOP
         #: The cursor has reached the end of the log. ``touch`` clears this flag after an append.
         self.at_end = False
+        #: A fetch has last compared the flow with its partition's row at this time.
+        self.opened_at = 0.0
         #: Why delivery is paused, as last reported; see ``pause_changed``.
         self.pause: Pause | None = None
         self._extended: dict[int, float] = {}
@@ -315,7 +317,12 @@ class FlowRows(ABC):
     @property
     def idle(self) -> bool:
         """Tell whether the flow has nothing to deliver to any member, and no pause to report."""
-        return self.at_end and not len(self.retrying) and self.pause is None
+        return not len(self.retrying) and self.is_drained
+
+    @property
+    def is_drained(self) -> bool:
+        """Tell whether the flow has no first attempt to deliver, and no pause to report."""
+        return self.at_end and self.pause is None
 
     @property
     def may_send_retries(self) -> bool:

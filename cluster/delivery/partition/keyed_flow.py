@@ -329,9 +329,9 @@ class KeyedFlow(Flow):
     # -- see Flow -----------------------------------------------------------
 
     @property
-    def idle(self) -> bool:
-        """Tell whether there is nothing to deliver, not even released records or ready key queues."""
-        return super().idle and not self.returned and not self.key_queues.ready
+    def is_drained(self) -> bool:
+        """Tell whether there is no first attempt to deliver, not even a released one or a ready key."""
+        return super().is_drained and not self.returned and not self.key_queues.ready
 
     @property
     def next_offset(self) -> int:

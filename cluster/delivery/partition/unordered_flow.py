@@ -95,9 +95,9 @@ class UnorderedFlow(RunFlow):
         self.leases.add(holder, offset, offset + 1, lease)
 
     @property
-    def idle(self) -> bool:
-        """Tell whether there is nothing to deliver, not even released records."""
-        return super().idle and not self.returned
+    def is_drained(self) -> bool:
+        """Tell whether there is no first attempt to deliver, not even released records."""
+        return super().is_drained and not self.returned
 
     @property
     def next_offset(self) -> int:

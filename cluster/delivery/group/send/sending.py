@@ -325,13 +325,14 @@ class Sending:
     def touch(self, key: PartitionKey) -> None:
         """Wake members for records that were appended to a partition, or removed from it."""
         partition = self._state.partitions.get(key)
-        if partition is not None and self.skipping.has_failed_unchecked(partition.flow):
-            self._notifications.wake(partition)
         # A replay ignores appends, because they lie beyond the end of its window.
         if partition is not None and partition.flow.at_end and self._state.replay is None:
             partition.flow.touch()
             # Check for a pause here, because a member without credits makes no fetch that would notice it.
             self._notifications.note_pause(partition)
+            self._notifications.wake(partition)
+        if partition is not None and self.skipping.has_failed_unchecked(partition.flow):
+            partition.flow.touch()
             self._notifications.wake(partition)
 
     def wake(self, session: Session) -> None:
