@@ -14,7 +14,8 @@ def parked():
     world = World({"t": PARTITIONS})
     a = Client(world, "a", definition=definition(ordering=bus_pb2.ORDERING_KEY))
     for number in range(PARTITIONS):
-        world.publish("t", number, b"k", b"k")
+        for _ in range(2):  # Retention removes whole batches.
+            world.publish("t", number, b"k")
     world.run()
     for place in list(a.handed):
         a.nack(place, bus_pb2.NACK_KIND_PARK)
