@@ -98,6 +98,13 @@ def connect(_: str):
     connection.ensure_connection()
 
 
+@project_client().subscriber(
+    "invoices", group="mailing", retry=holdfast.Retry(attempts=2), dead_letter="dead"
+)
+async def mail(_: str):
+    """Run on the event loop, where Django refuses to close a connection."""
+
+
 connection.close_pool()
 point_at(former)
 with TestBus(project_client(), patience=60) as test:
@@ -107,6 +114,9 @@ with TestBus(project_client(), patience=60) as test:
     test.publish("orders", "a")
     test.advance(60)
     assert test.attempts("billing") == [1, 2] or kind == "pool_without_drain", test.attempts("billing")
+    test.publish("invoices", "b")
+    test.advance(60)
+    assert test.attempts("mailing") == [1], test.attempts("mailing")
 assert Outbox.objects.using("direct").filter(topic="invoices").count() == 1
 connections.close_all()
 connection.close_pool()

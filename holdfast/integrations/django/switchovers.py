@@ -37,7 +37,9 @@ def _watching(connection: Any) -> Iterator[None]:
     )
     if getattr(connection, _GENERATION, 0) != generations.current:
         setattr(connection, _GENERATION, generations.current)
-        connection.close()
+        # On the event loop of an asynchronous handler, Django has no connection, and refuses `close`.
+        if connection.connection is not None:
+            connection.close()
 
     def note_refusal(execute: Callable[..., object], *arguments: object) -> object:
         nonlocal was_refused
