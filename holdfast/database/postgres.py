@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeGuard, cast
 
 from holdfast.database.errors import no_connection, no_driver, no_transaction
@@ -70,9 +68,8 @@ def _check_status(connection: Sync | Async) -> None:
         raise no_transaction("call it within `with connection.transaction():`")
 
 
-@contextmanager
-def returning_to_pool(connection: Any) -> Iterator[None]:
-    """Let psycopg's pool replace a connection that it has lent, and that the block closes.
+def close_and_return(connection: Any) -> None:
+    """Close a connection of any kind. If psycopg's pool has lent it, let that pool replace it.
 
     By default, that pool does not notice a ``close``, and keeps the connection's place empty for good. Nor
     does it notice a second return of a closed connection, and so it grows by one. An open connection is never
@@ -80,11 +77,12 @@ def returning_to_pool(connection: Any) -> Iterator[None]:
     """
     pool: Any = getattr(connection, "_pool", None)
     if not hasattr(pool, "putconn"):
-        yield
+        connection.close()
         return
+    # The count includes the returns of other threads, so nothing but `close` may run between its readings.
     before = _closed_returns(pool)
     try:
-        yield
+        connection.close()
     finally:
         # A program's own `close` may return the connection, or only call psycopg's. The pool's count tells
         # which, except in a pool with `reset=`, which counts later.

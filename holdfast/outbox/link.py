@@ -15,7 +15,7 @@ from holdfast.client.telemetry.long_waits import reporting_wait
 from holdfast.common.daemon_thread import DaemonThread
 from holdfast.common.tasks import retrieve_exception
 from holdfast.database.errors import DatabaseError
-from holdfast.database.postgres import returning_to_pool
+from holdfast.database.postgres import close_and_return
 from holdfast.database.sockets import SilenceLimit
 from holdfast.database.untraced import untraced
 from holdfast.outbox.rows import Rows
@@ -133,13 +133,12 @@ class Link:
         # A pool may hand the connection to another attempt before `close` returns.
         self.connection = None
         try:
-            with returning_to_pool(connection):
-                if self._limit is not None:
-                    self._limit.lift()
-                if self.is_chosen:
-                    self._outbox.close(connection)
-                else:
-                    connection.close()
+            if self._limit is not None:
+                self._limit.lift()
+            if self.is_chosen:
+                self._outbox.close(connection)
+            else:
+                close_and_return(connection)
         except Exception as error:  # noqa: BLE001  (it is given up anyhow)
             logger.debug("outbox %s: closing: %s", self._outbox.table, describe(error))
         finally:

@@ -202,6 +202,9 @@ class PostgresOutbox(Rows):
         if hasattr(pool, "drain") and connection.broken:
             pool.drain()
 
+    def _invalidate(self, connection: Any) -> None:
+        connection.pgconn.finish()  # With `close_returns`, `close` would leave the connection open.
+
     def _location(self, connection: Any) -> Location:
         return Location(self.table, connection.pgconn.db.decode(errors="replace"))
 

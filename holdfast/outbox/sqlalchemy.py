@@ -10,7 +10,7 @@ from holdfast.client.model.columns import to_column
 from holdfast.client.model.encoding import Value
 from holdfast.client.model.inputs import HeadersInput, Key
 from holdfast.client.model.times import Time
-from holdfast.database.errors import DatabaseError, is_read_only_error
+from holdfast.database.errors import DatabaseError
 from holdfast.database.sqlalchemy import check_transaction, execute, of_dialect, through
 from holdfast.outbox.pace import Location, has_relays, wake
 from holdfast.outbox.rows import TABLE, Dialect, Rows, dialect_for_postgres, dialect_for_sqlite
@@ -194,6 +194,9 @@ class SqlAlchemyOutbox(Rows):
             connection.commit()  # The program's `connect` may have changed settings.
             connection.execution_options(isolation_level="AUTOCOMMIT")
 
+    def _invalidate(self, connection: Any) -> None:
+        connection.invalidate()
+
     def _location(self, connection: Any) -> Location:
         return Location(self.table, connection.engine.url.database or "")
 
@@ -206,12 +209,7 @@ class SqlAlchemyOutbox(Rows):
         return list(_unbroken(connection).execute(statement(text), values).fetchall())
 
     def _change(self, connection: Any, text: str, values: Mapping[str, Any]) -> None:
-        try:
-            execute(_unbroken(connection), text, values)
-        except Exception as error:
-            if is_read_only_error(error):
-                connection.invalidate()  # Its pool would lend the relay this connection again.
-            raise
+        execute(_unbroken(connection), text, values)
 
 
 def _unbroken(connection: Connection) -> Connection:

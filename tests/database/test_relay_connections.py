@@ -120,6 +120,21 @@ async def test_a_pool_gets_each_connection_back_once(postgres, lend, options, is
         assert pool.putconn.call_count == 1
 
 
+async def test_another_threads_lost_connection_costs_the_pool_no_place(postgres):
+    class Slow(Forwarding):
+        def rollback(self):
+            """Let the program return a lost connection while the relay is releasing its lock."""
+            other.close()
+            pool.putconn(other)
+
+    with ConnectionPool(postgres.dsn, min_size=2) as pool:
+        other, pool.putconn = pool.getconn(), Mock(wraps=pool.putconn)
+        connecting = Connector(PostgresOutbox(), lambda: Slow(pool), None)
+        await connecting.discard(await connecting.open())
+        await connecting.close()
+        assert pool.putconn.call_count == 2
+
+
 @with_psycopg
 async def test_a_program_may_still_return_the_relays_connection_itself(site, postgres):
     with ConnectionPool(postgres.dsn) as pool:

@@ -13,11 +13,12 @@ from unittest.mock import Mock
 import psycopg
 import pytest
 import sqlalchemy as sa
+from psycopg_pool import ConnectionPool
 
 import holdfast
 from holdfast.chaos.postgres import MISSING, Postgres, find
 from holdfast.integrations.sqlalchemy.engines import off_loop
-from holdfast.outbox import Relay, SqlAlchemyOutbox
+from holdfast.outbox import PostgresOutbox, Relay, SqlAlchemyOutbox
 from tests.database.conftest import POSTGRES_DRIVERS
 from tests.database.site import Effect, Site, relayed
 from tests.support.publishers import Accepting
@@ -36,6 +37,21 @@ def servers():
     with Postgres() as former:
         former.start_replica()
         yield SimpleNamespace(former=former, primary=former.switch_over())
+
+
+@pytest.fixture
+def fenced(servers):
+    """Return a third server with the site's tables, which follows no primary."""
+    with Postgres() as server:
+        Site(server.url).plain.dispose()
+        yield server
+
+
+async def fence(server):
+    with psycopg.connect(server.dsn, autocommit=True) as admin:
+        admin.execute("ALTER SYSTEM SET default_transaction_read_only = on")
+        admin.execute("SELECT pg_reload_conf()")
+        await eventually(lambda: admin.execute("SHOW transaction_read_only").fetchone() == ("on",))
 
 
 def folder_of(server):
@@ -126,18 +142,16 @@ async def test_a_worker_reconnects_calmly_while_the_address_stays(make_site, ser
 
 
 @with_psycopg
-async def test_a_worker_leaves_a_server_that_turns_read_only_on_open_connections(make_site, servers, address):
-    with Postgres() as fenced, psycopg.connect(fenced.dsn, autocommit=True) as admin:
-        Site(fenced.url).plain.dispose()
-        move(address, fenced)
-        site = await make_site()
-        site.on(write)
-        admin.execute("ALTER SYSTEM SET default_transaction_read_only = on")
-        admin.execute("SELECT pg_reload_conf()")
-        await eventually(lambda: admin.execute("SHOW transaction_read_only").fetchone() == ("on",))
-        move(address, servers.primary)
-        async with site.test_bus() as test:
-            await deliver(test, "ab")
+async def test_a_worker_leaves_a_server_that_turns_read_only_on_open_connections(
+    make_site, servers, address, fenced
+):
+    move(address, fenced)
+    site = await make_site()
+    site.on(write)
+    await fence(fenced)
+    move(address, servers.primary)
+    async with site.test_bus() as test:
+        await deliver(test, "ab")
     assert site.rows() == ["a", "b"]
 
 
@@ -179,6 +193,34 @@ async def test_a_plain_relay_does_not_get_the_same_connections_again(make_site, 
     move(address, servers.primary)
     async with Relay(Accepting(), SqlAlchemyOutbox(), site.engine.connect, poll=0.001)._running(Mock()):
         await relayed(site)
+
+
+@with_psycopg
+async def test_a_plain_relay_leaves_a_pool_that_takes_closed_connections_back(make_site, servers, address):
+    site = await make_site()
+    with ConnectionPool(f"host={address} user=holdfast dbname=postgres", close_returns=True) as pool:
+        pool.wait()
+        move(address, servers.primary)
+        async with Relay(Accepting(), PostgresOutbox(), pool.getconn, poll=0.001)._running(Mock()):
+            await relayed(site)
+
+
+@with_psycopg
+async def test_an_idle_relay_leaves_a_former_primary_that_gets_no_more_rows(
+    make_site, servers, address, fenced, monkeypatch, caplog
+):
+    monkeypatch.setattr("holdfast.outbox.relay.REPORT_EVERY", 0)
+    move(address, fenced)
+    site = await make_site()
+    async with Relay(Accepting(), SqlAlchemyOutbox(), site.engine.connect, poll=0.001)._running(Mock()):
+        with psycopg.connect(fenced.dsn, autocommit=True) as admin:
+            await eventually(
+                lambda: admin.execute("SELECT FROM pg_locks WHERE locktype = 'advisory'").rowcount
+            )
+        move(address, servers.primary)
+        await fence(fenced)
+        await relayed(site)
+    assert "the server is read-only" in caplog.text
 
 
 @pytest.mark.parametrize("driver", POSTGRES_DRIVERS)
