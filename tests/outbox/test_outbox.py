@@ -419,7 +419,7 @@ async def test_a_relay_can_be_cancelled_and_run_again(database: Any) -> None:
 @pytest.mark.parametrize("max_unsent", [0, 1 << 20])
 async def test_a_throttled_topic_delays_only_its_own_rows(database, monkeypatch, max_unsent) -> None:
     monkeypatch.setattr(relay_module, "_MAX_UNSENT_BYTES", max_unsent)
-    monkeypatch.setattr("holdfast.outbox.requests.MAX_RECORDS", 2)
+    monkeypatch.setattr("holdfast.outbox.requests.MAX_KEYED_RECORDS", 2)
     quota = asyncio.Event()
 
     class Throttling(Bus):
