@@ -9,6 +9,7 @@ import pytest
 
 from holdfast import GroupDefinition, Record, Retry
 from holdfast.client.consuming.group_stream import GroupStream
+from holdfast.cluster.delivery.fetching import catch_up
 from holdfast.cluster.delivery.settings import DeliverySettings
 from tests.support.sim_callers import ReceiveStage
 
@@ -23,12 +24,15 @@ class Night(ReceiveStage):
 
     def __init__(self):
         super().__init__()
-        self.front.delivery = SLOW
+        self.begun = []
+        self.restart(SLOW)
+
+    def restart(self, settings):
+        self.front.delivery = settings
         for node_id in list(self.sim.ids):
             self.sim.crash(node_id)
             self.start(node_id)
         self.sim.elect()
-        self.begun = []
 
     @property
     def is_loading(self):
@@ -132,6 +136,27 @@ def test_a_wait_for_a_pause_outlasts_the_load_and_the_running_call(night):
     night.do(lambda bus: bus.pause_group("g", wait=True, timeout=30))
     assert night.sim.world.now >= night.begun[0][2] + 10
     assert night.lag == PARKED
+
+
+def test_a_call_without_a_wait_finds_a_record_behind_the_loaded_retries(night, monkeypatch):
+    """The cursor of one partition rests after it has passed its retries, and so holds up the others."""
+    names = [f"t{number}" for number in range(3)]
+
+    async def story(bus):
+        for name in names:
+            await bus.create_topic(name, partitions=1)
+            await bus.publish_many(name, ["parked"] * 2, ["a", "b"])
+        async with bus.join("g", GroupDefinition(topics=names, **OPTIONS)) as member:
+            for _ in range(2 * len(names)):
+                (record,) = await member.take(1)
+                member.park(record, None, "until the morning")
+            await member.settled()
+        await bus.publish(names[-1], "new", key="c")
+
+    night.do(story)
+    night.restart(replace(SLOW, step_pause=0.0))
+    monkeypatch.setattr(catch_up, "_SECONDS_PER_RECORD", 0.1)
+    assert list(night.receive(wait=0)) == ["new"]
 
 
 @pytest.mark.parametrize("options", [{}, {"max_lease": 5}])

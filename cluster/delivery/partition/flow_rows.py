@@ -94,7 +94,7 @@ class FlowRows(ABC):
         self._let_go: set[int] = set()
         self._dying: deque[int] = deque()
         #: If true, ``_dying`` may lack records that were exhausted at a load, or are under a new limit.
-        self._may_lack_dying = False
+        self.may_lack_dying = False
         #: At least this many offsets below the cursor are settled.
         self._passed = 0
         self.max_unacked = self._max_ahead = 0
@@ -107,7 +107,7 @@ class FlowRows(ABC):
         self.window, self.retrying = window, retrying
         self.cursor = self.durable = window.floor
         self.seen = max(self.seen, self._settled_top, retrying.top)
-        self._may_lack_dying = retrying.may_have_exhausted
+        self.may_lack_dying = retrying.may_have_exhausted
         self.at_end = False
         self.rewritten_at = 0
 
@@ -177,7 +177,7 @@ class FlowRows(ABC):
         self.max_retrying = definition.max_retrying
         if self.retrying.max_attempts != definition.max_attempts:
             self.retrying.max_attempts = definition.max_attempts
-            self._may_lack_dying = self.retrying.may_have_exhausted
+            self.may_lack_dying = self.retrying.may_have_exhausted
 
     def touch(self) -> None:
         """Note that records were appended to the partition."""
@@ -259,15 +259,18 @@ class FlowRows(ABC):
 
     @property
     def dying(self) -> bool:
-        """Tell whether ``take_dying`` has work."""
-        return self._may_lack_dying or bool(self._dying)
+        """Tell whether ``find_dying`` or ``take_dying`` has work."""
+        return self.may_lack_dying or bool(self._dying)
+
+    def find_dying(self) -> None:
+        """Search all retries for exhausted records if the flow ``may_lack_dying``."""
+        if self.may_lack_dying:
+            self.may_lack_dying = False
+            for offset in self.retrying.all_exhausted():
+                self._arm(offset)
 
     def take_dying(self, most: int = UNLIMITED) -> list[Charged]:
         """Charge up to ``most`` records that have used all attempts, and return them for dead-lettering."""
-        if self._may_lack_dying:
-            self._may_lack_dying = False
-            for offset in self.retrying.all_exhausted():
-                self._arm(offset)
         charges: list[Charged] = []
         while self._dying and len(charges) < most:
             if self.retrying.exhausted(offset := self._dying.popleft()):
@@ -326,8 +329,8 @@ class FlowRows(ABC):
 
     @property
     def may_send_retries(self) -> bool:
-        """Tell whether the flow has failed records, and ``take_dying`` has set the exhausted ones aside."""
-        return len(self.retrying) > 0 and not self._may_lack_dying
+        """Tell whether the flow has failed records, and ``find_dying`` has set the exhausted ones aside."""
+        return len(self.retrying) > 0 and not self.may_lack_dying
 
     @property
     def next_offset(self) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import weakref
+from collections import Counter
 from dataclasses import replace
 
 import msgspec
@@ -11,6 +12,7 @@ import pytest
 
 from holdfast.cluster.delivery.group.reports.in_flight import count_in_flight
 from holdfast.cluster.delivery.group.shared import leftovers
+from holdfast.cluster.delivery.partition.retrying import Retrying
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.storage import flows, retries
@@ -356,6 +358,41 @@ def test_no_step_grows_with_the_retries(event, kind, ordering):
         assert len(waiting) == (0 if event is lower_the_limit else 60 * filled)
         assert all(row.state == retries.State.WAITING for row in waiting)
     assert steps[1] < 1.5 * steps[0]
+
+
+def test_a_step_searches_few_partitions_for_exhausted_records(monkeypatch):
+    """One record of each partition is exhausted, so the size of an operation does not end the search."""
+    world, a = failed(partitions=6, settings=replace(SLOW, retries_per_step=20))
+    for number in range(6):
+        restore(world, number, 0, 1)
+        world.run()
+        a.nack(("t", number, 0), RETRY, delay_ms=HOUR_MS)
+    world.settle_down()
+    stock, searched_at = Retrying.all_exhausted, []
+    monkeypatch.setattr(Retrying, "all_exhausted", lambda it: searched_at.append(world.now) or stock(it))
+    lower_the_limit(world, a)
+    world.advance(1)
+    assert len(searched_at) == 6
+    assert [len(world.retries("t", number)) for number in range(6)] == [11] * 6
+    assert max(Counter(searched_at).values()) == 2
+
+
+def test_a_retry_is_sent_while_dead_letters_wait_for_the_log():
+    limits, settings = StateLimits(max_settle_retries=4), replace(SLOW, retries_per_step=99)
+    world, a = failed(settings=settings, kind=RETRY, delay_ms=1_000, limits=limits)
+    world.advance(1.5)
+    spared = ("t", 1, 0)
+    for place in [each for each in a.handed if each != spared]:
+        a.nack(place, RETRY, delay_ms=HOUR_MS)
+    a.start["credits"] = 0
+    world.settle_down()
+    rejoin(world, a)
+    world.run()
+    world.define(ordering=KEY, dead_letter_topic="dead", retry=bus_pb2.RetryPolicy(max_attempts=2))
+    world.leader.credit(a.session, 100)
+    world.advance(0.1, running=False)
+    a.pump()
+    assert list(a.handed) == [spared]
 
 
 def test_the_memory_of_dropped_flows_is_freed_in_steps(monkeypatch):

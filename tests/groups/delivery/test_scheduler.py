@@ -166,6 +166,7 @@ def test_changing_max_attempts_applies_to_records_that_already_failed() -> None:
     assert w.offsets(a) == [0]
     w.flow.nack(a, 0, 0, RELEASE)
     w.flow.redefine(defined(Ordering.KEY, max_attempts=1, dead_letter_topic="dead"))
+    w.flow.find_dying()
     dying = w.flow.take_dying()
     assert [it.offset for it in dying] == [0]
     assert w.flow.take_dying() == []

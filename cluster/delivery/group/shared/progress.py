@@ -45,6 +45,9 @@ class FlowProgress:
         self.dues = DueTimes()
         #: These partitions may have exhausted records or ended parks that are not queued for the log yet.
         self._to_let_go: dict[PartitionKey, None] = {}
+        #: These partitions have yet to be searched for exhausted records, and send no retry until then.
+        self._to_search: dict[PartitionKey, None] = {}
+        self._rows_to_search = state.context.settings.retries_per_step  # Each tick renews this budget.
         self._due_at: tuple[int, float] | None = None
         self._warns_of_room_at = 0.0
 
@@ -100,8 +103,28 @@ class FlowProgress:
 
     def end_exhausted(self, partition: GroupPartition, now: float) -> None:
         """Queue for dead-lettering the records that have no attempt left under the current definition."""
-        if partition.flow.dying:
+        if partition.flow.may_lack_dying:
+            self._to_search[partition.key] = None
+            self._let_go(self._search(), now)
+        elif partition.flow.dying:
             self._let_go([partition.key], now)
+
+    @property
+    def is_searching(self) -> bool:
+        """Tell whether some partitions still have to be searched for exhausted records."""
+        return bool(self._to_search)
+
+    def _search(self) -> list[PartitionKey]:
+        """Search the next partitions for exhausted records, and return those partitions."""
+        searched: list[PartitionKey] = []
+        while self._to_search and self._rows_to_search > 0:
+            del self._to_search[key := next(iter(self._to_search))]
+            if (partition := self._state.partitions.get(key)) is not None:
+                self._rows_to_search -= len(partition.flow.retrying)
+                partition.flow.find_dying()
+                self._notifications.wake(partition)
+                searched.append(key)
+        return searched
 
     @property
     def _room_to_let_go(self) -> int:
@@ -234,19 +257,18 @@ class FlowProgress:
 
     def take_due(self, now: float) -> None:
         """Wake members for the retries that are due, and unpark the records whose time is over."""
-        if self.dues.first is None and not self._to_let_go:
+        self._rows_to_search = self._state.context.settings.retries_per_step
+        if self.dues.first is None and not (self._to_let_go or self._to_search):
             return
         due = self.dues.take(self._state.context.stamp_us())
-        if self._to_let_go and self._room_to_let_go > 0:
-            due += self._to_let_go  # Their retries may have waited for ``take_dying``.
-        if due:
-            self._let_go(due, now)
+        if due or self._to_let_go or self._to_search:
+            self._let_go(due + self._search(), now)
         for partition in filter(None, map(self._state.partitions.get, due)):
             self._notifications.wake(partition)
 
     def next_due(self, now: float) -> float | None:
         """Return when ``take_due`` next has work by this node's clock; caching keeps the timer stable."""
-        if self._to_let_go and self._room_to_let_go > 0:
+        if self._to_search or (self._to_let_go and self._room_to_let_go > 0):
             return now
         if (due_us := self.dues.first) is None:
             return None
