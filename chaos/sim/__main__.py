@@ -17,6 +17,7 @@ from functools import partial
 from multiprocessing.pool import Pool
 from pathlib import Path
 
+from holdfast.chaos.sim.checks.group_loads import missed_actions
 from holdfast.chaos.sim.checks.short_ways import misses_short_way
 from holdfast.chaos.sim.plans.plan import GUESTS, LATEST_GUESTS, SCENARIOS, Plan
 from holdfast.chaos.sim.plans.planfile import read_plans, to_line
@@ -67,11 +68,13 @@ def main(arguments: list[str] | None = None) -> int:
     virtual, done, broken = 0.0, 0, 0
     told = began
     short_ways: list[int] = []
+    in_loads: list[tuple[Plan, dict[str, int]]] = []
     for plan, outcome in outcomes:
         done += 1
         virtual += outcome.virtual_s
         if "quiet" in plan.guests:
             short_ways.append(outcome.short_ways)
+        in_loads.append((plan, outcome.in_loads))
         if outcome.violations:
             broken += len(outcome.violations)
             _explain(plan, outcome, sabotage, shrinking=not options.no_shrink, drawn=plans is None)
@@ -93,6 +96,9 @@ def main(arguments: list[str] | None = None) -> int:
     if sabotage is NONE and misses_short_way(short_ways):
         broken += 1
         print(f"the quiet handlers of {len(short_ways)} runs never got a record by the short way")
+    if sabotage is NONE and (missed := missed_actions(in_loads)):
+        broken += 1
+        print(f"these actions never fell into a group's load in steps: {', '.join(missed)}")
     real = time.monotonic() - began
     summary = f"sim: seeds={done} violations={broken} virtual_s={virtual:.0f} real_s={real:.1f}"
     print(summary if options.plan else f"{summary} first_seed={first}", flush=True)

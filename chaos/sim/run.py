@@ -15,6 +15,7 @@ from holdfast.chaos.checker.delivery_events import Conditions
 from holdfast.chaos.checker.history import Fault, History, Leader, Publish, Replica
 from holdfast.chaos.checker.history import Outcome as CallOutcome
 from holdfast.chaos.sim.checks.alarms import VERDICT_HEARTBEATS, differing_hashes, unplanted_alarms
+from holdfast.chaos.sim.checks.group_loads import GroupLoads
 from holdfast.chaos.sim.checks.group_watch import GroupWatch
 from holdfast.chaos.sim.checks.groups_at_rest import read_group
 from holdfast.chaos.sim.checks.hidden_errors import reporting_hidden_errors
@@ -120,6 +121,7 @@ class Outcome:
         summary: counts, for people.
         timeline: what happened, one note a line.
         short_ways: how many deliveries the guest ``quiet`` got by the short way.
+        in_loads: how often each action has fallen into a group's load in steps.
     """
 
     seed: int
@@ -129,6 +131,7 @@ class Outcome:
     summary: str
     timeline: str = field(repr=False)
     short_ways: int
+    in_loads: dict[str, int]
 
 
 class _Clients:
@@ -214,6 +217,9 @@ class Run:
         if self.workloads.works:
             drawn = cluster.world.stream("delivery")
             self.front.delivery = DeliverySettings(call_timeout=drawn.choice(_CALL_TIMEOUTS))
+        if plan.load_steps is not None:
+            (rows, pause), usual = plan.load_steps, self.front.delivery or DeliverySettings()
+            self.front.delivery = replace(usual, retries_per_step=rows, step_pause=pause)
         owned = [work.group for work in self.workloads.works if work.ordering == "partition"]
         self.groups = GroupWatch(cluster, self.history, owned)
         self.load = LoadWatch(cluster)
@@ -606,8 +612,14 @@ def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
     def report(detail: str) -> None:
         began.violations.append(violation("unhandled-error", detail, began.cluster.world.now))
 
+    loads = GroupLoads()
     try:
-        with sabotage.planted(), reporting_hidden_errors(report), counting_short_ways() as short_ways:
+        with (
+            sabotage.planted(),
+            reporting_hidden_errors(report),
+            counting_short_ways() as short_ways,
+            loads.counting(),
+        ):
             try:
                 began.execute()
                 if not began.violations:
@@ -626,6 +638,7 @@ def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
             began.summary(),
             began.timeline.render(),
             short_ways[Quiet.group],
+            dict(+loads.counts),
         )
     finally:
         began.front.close()

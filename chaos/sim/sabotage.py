@@ -33,6 +33,7 @@ from holdfast.chaos.sim.bugs import (
     erasure_bugs,
     handler_bugs,
     load_bugs,
+    loading_bugs,
     member_bugs,
     patience_bugs,
     promotion_bugs,
@@ -369,6 +370,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *slow_disk_bugs.PLANTED,
                 *divergence_bugs.PLANTED,
                 *short_way_bugs.PLANTED,
+                *loading_bugs.PLANTED,
             )
         ),
     )

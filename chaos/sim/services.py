@@ -246,6 +246,11 @@ class Front:
             tls=Tls(cert="made up" if self.audited else ""),
         )
 
+    def is_loading(self, group: str) -> bool:
+        """Tell whether a leader is loading a group in steps."""
+        found = (each.services.node.groups.live_group(group) for each in self.processes.values())
+        return any(each.is_loading for each in filter(None, found))
+
     def hasten_archive(self) -> None:
         """Draw tiny sizes and short times, so that a run archives, fetches and deletes many objects."""
         rng = self.cluster.world.stream("archive")

@@ -45,6 +45,12 @@ class Desk(Work):
         #: Positions are set by hand, too: less can be judged then.
         self.sought = rng.random() < 0.4
 
+    def lengthen_loads(self) -> None:
+        """Gather enough retries for a load of several steps, into which the operator's actions can fall."""
+        self.failing = 0.6
+        if self.ordering == "partition":
+            self.ordering = "none"
+
     def asked(self) -> GroupDefinition:
         """As members state it: what an operator redefines is no business of theirs."""
         return GroupDefinition(topics=[self.topic], semantics=self.semantics, ordering=self.ordering)
@@ -113,6 +119,8 @@ class Operator(Actor):
             while not self.stopping:
                 await self.pause(0.1, 0.7)
                 action = rng.choices(actions, weights)[0][1]
+                if self.front.is_loading(self.work.group):
+                    action = rng.choice((self._restore, self._seek if self.work.sought else self._restore))
                 self.busy = not self._settling
                 try:
                     await (action(bus) if self.busy else self._release(bus))

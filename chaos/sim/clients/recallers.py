@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, get_args
 
-from holdfast import GroupDefinition, Record, Transaction, subscriber
+from holdfast import GroupDefinition, ParkRecord, Record, Transaction, subscriber
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.checker.recall_events import (
     HookBegun,
@@ -38,6 +38,8 @@ CHORES = "chores"
 #: A round's records keep the workers busy for this many seconds, so a missed recall shows.
 _ROUND_S = 3.0
 _ROUND_JOBS = 12
+#: With tiny steps, the group begins with this many parked records, so that each of its loads takes a while.
+_PARKED = 5
 #: After the storm, the group has this many seconds to finish.
 _FINISH_S = 25.0
 
@@ -45,11 +47,15 @@ _FINISH_S = 25.0
 class Chores:
     """Holds the group's options, and what the operator and the workers know of each other."""
 
-    def __init__(self, rng: random.Random) -> None:
+    def __init__(self, rng: random.Random, *, has_tiny_steps: bool) -> None:
         self.ordering: Ordering = rng.choice(("partition", "partition", "key", "none"))
         self.semantics: Semantics = rng.choice(("at_least_once", "at_least_once", "exactly_once"))
         self.batch = rng.choice((1, 1, 2))
         self.workers = rng.choice((1, 2))
+        # A parked record would block an ordered partition, and a whole batch would be parked with it.
+        self.has_loads = has_tiny_steps
+        if self.has_loads:
+            self.ordering, self.batch = "none" if self.ordering == "none" else "key", 1
         self.exists = self.is_ending = self.is_over = False
         #: No worker has begun these records, and the operator has not tried to remove them.
         self.waiting: set[int] = set()
@@ -79,6 +85,8 @@ class Recaller(_Participant):
     async def live(self) -> None:
         kinds = ["pause", *get_args(StopKind)]
         self.rng.shuffle(kinds)
+        if self._chores.has_loads:  # A storm has few rounds, so begin with the actions that a load concerns.
+            kinds.sort(key=lambda kind: kind not in ("pause", "erase"))
         async with self.client() as bus:
             for kind in cycle(kinds):
                 # One more round follows the storm, which may have failed all others.
@@ -96,6 +104,8 @@ class Recaller(_Participant):
         """Create the group, or end its pause and its rate limit."""
         if not self._chores.exists:
             await bus.create_topic(CHORES, partitions=2, if_not_exists=True)
+            for number in range(_PARKED * self._chores.has_loads):
+                await bus.publish(CHORES, {}, f"parked-{number}")
         await bus.put_group(CHORES, self._definition)
         self._chores.exists = True
         await bus.resume_group(CHORES)
@@ -104,6 +114,11 @@ class Recaller(_Participant):
         key = f"unwanted-{next(self._numbers)}"
         places = await self._publish(bus, key)
         await self.pause(0.0, self.rng.choice((0.01, 0.5)))
+        if self._chores.has_loads and self.rng.random() < 0.7:
+            await self.pause(0.2, 0.5)
+            # A new filter makes the leader load the group anew, so the action falls into that load.
+            await self._act(bus, "filter", f"absent-{key}", [])
+            await self.pause(0.0, 0.2)
         stop = WorkStopped(kind, [] if kind in ("pause", "rate") else list(places))
         self.history.add(stop)
         self._chores.waiting -= set(stop.jobs)
@@ -172,6 +187,8 @@ class Prefetcher(_Participant):
         chores = self._chores
 
         async def handle(records: list[Record]) -> None:
+            if "job" not in json.loads(records[0].value):
+                raise ParkRecord
             jobs = [json.loads(record.value)["job"] for record in records]
             together = jobs if chores.semantics == "exactly_once" else []
             for job, record in zip(jobs, records, strict=True):
@@ -238,8 +255,8 @@ class Prefetcher(_Participant):
         bus._host.starter.join = joining
 
 
-def recall_actors(front: Front, history: History, _: Plan) -> list[Actor]:
+def recall_actors(front: Front, history: History, plan: Plan) -> list[Actor]:
     """Draw the group, and return its operator and its workers."""
-    chores = Chores(front.cluster.world.stream("recalls"))
+    chores = Chores(front.cluster.world.stream("recalls"), has_tiny_steps=plan.load_steps is not None)
     workers = [Prefetcher(front, history, f"prefetcher{n + 1}", chores) for n in range(chores.workers)]
     return [Recaller(front, history, "recaller", chores), *workers]

@@ -92,6 +92,9 @@ class Work:
     def draw_leases(self, rng: random.Random) -> None:
         """Draw the choices that plans before ``LEASES_EDITION`` lack. Only handlers and callers have some."""
 
+    def lengthen_loads(self) -> None:
+        """Adapt the group to a run with tiny steps. Only an operator's group does so."""
+
     def draw_rate_limit(self, rng: random.Random, level: int) -> None:
         """Give some groups a limit that bursts reach, and that lets them work off a backlog in time."""
         if level >= GROUP_RATES.level and rng.random() < 0.3:

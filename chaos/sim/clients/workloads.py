@@ -153,6 +153,8 @@ class Workloads:
             work.draw_more(front.cluster.world.stream(f"{guest}/more"), self._plan.level)
         if self._plan.edition >= LEASES_EDITION:
             work.draw_leases(front.cluster.world.stream(f"{guest}/leases"))
+        if self._plan.load_steps is not None:
+            work.lengthen_loads()
         self.works.append(work)
         rate = drawn.choice(work.rates)
         actors: list[Actor] = [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from dataclasses import dataclass, replace
 
 from holdfast.chaos.sim.plans.fault import Fault
@@ -109,7 +110,10 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
 }
 
 #: Clients draw more choices in each edition. A saved plan keeps its edition, and so repeats its run.
-FIRST_EDITION, LEASES_EDITION, TIMED_KEYS_EDITION, LATEST_EDITION = 1, 3, 4, 4
+FIRST_EDITION, LEASES_EDITION, TIMED_KEYS_EDITION, LOADS_EDITION, LATEST_EDITION = 1, 3, 4, 5, 5
+
+#: A leader loads so many retries in one step, and then pauses for so many seconds. None means the default.
+_LOAD_STEPS = (None, None, (1, 0.002), (2, 0.1), (1, 0.3), (1, 0.3))
 
 #: No run is longer, seconds.
 LONGEST = 300.0
@@ -213,6 +217,12 @@ class Plan:
         )
 
     @property
+    def load_steps(self) -> tuple[int, float] | None:
+        """Return the tiny ``retries_per_step`` and the ``step_pause`` of this run, if it has drawn them."""
+        drawn = random.Random(f"steps/{self.seed}").choice(_LOAD_STEPS)
+        return drawn if self.edition >= LOADS_EDITION else None
+
+    @property
     def clock_gain_s(self) -> float:
         """Return the most that a broker's monotonic clock can gain on the true time."""
         return sum(max(0.0, fault.clock_rate - 1) * fault.span for fault in self.faults)
@@ -228,6 +238,8 @@ class Plan:
         ]
         if self.batched:
             lines.append("  followers are fed in batches")
+        if self.load_steps is not None:
+            lines.append("  leaders load {} retries in a step, and pause for {} s".format(*self.load_steps))
         if self.scenario:
             lines.append(f"  scenario {self.scenario}")
         if self.order is not None:

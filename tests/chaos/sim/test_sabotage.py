@@ -68,6 +68,7 @@ WANTED: dict[str, set[str]] = {
     },
     "the wrong record is blamed for a long call": {"wait_is_charged"},
     "the short way": {"tail_ignores_key", "tail_ignores_options"},
+    "a load in steps": {"load_misses_change", "step_skips_row", "load_loses_claims"},
     "pauses": {"pause_keeps_prefetch", "pause_dies_with_leader"},
     "recalls": {"removal_not_recalled", "recall_unmarked"},
     "compaction": {
@@ -177,6 +178,7 @@ def test_plans_are_kept_for_every_planted_bug() -> None:
         "removal_not_recalled",
         "queue_expelled",
         "tail_ignores_key",
+        "load_misses_change",
     ]
 )
 @pytest.mark.parametrize("name", SABOTAGES)
