@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -12,12 +12,14 @@ from holdfast import Retry
 from holdfast.errors import AlreadySettledError
 
 from .history import Stop
-from .table import BACKOFF, QUICK, RESTART, TIMEOUT
+from .table import BACKOFF, IN_LOADS, QUICK, RESTART, STEP_PAUSE, TIMEOUT
 from .worker import DEAD, GROUP, id_of
 
 REPLAY = "fix"
 #: An action waits this many seconds for a record to act on.
 _PATIENCE = 400.0
+#: A load of this many retries has a pause, because only its first two steps follow each other at once.
+_LONG_LOAD = 3
 _UNITS = {"m": 60, "h": 3600}
 
 
@@ -44,6 +46,30 @@ class Operator:
     async def act(self, name):
         if await getattr(self, name)() is False:
             self._history.unused.add(name)
+
+    @asynccontextmanager
+    async def _in_load(self, name):
+        """With ``tiny_steps``, begin a load, and demand that the action in this block falls into it."""
+        history, loads = self._history, self._history.loads
+        if not self._mix.has("tiny_steps"):
+            yield
+            return
+        retries = await self._await_retries()
+        await self._kill_leader()
+        await self._bus.advance(self._rng.uniform(0, max(retries - _LONG_LOAD, 0)) * STEP_PAUSE)
+        before = loads.counts[IN_LOADS[name]]
+        yield
+        if loads.counts[IN_LOADS[name]] == before:
+            history.unused.add(name)
+            history.require(retries < _LONG_LOAD, f"load: {name} fell into no load of {retries} retries")
+
+    async def _await_retries(self):
+        """Wait for a worker, and for enough retries to make its load last. Return their number."""
+        for _ in range(int(_PATIENCE / TIMEOUT)):
+            if (retries := len(await self._client.retries(GROUP))) >= _LONG_LOAD and self._workers:
+                return retries
+            await self._bus.advance(RESTART / 2)
+        return 0
 
     def _note(self, name):
         self._history.events.append((self._bus.clock.time(), name))
@@ -144,6 +170,10 @@ class Operator:
         await self.change(max_lease=before.max_lease, ack_timeout=before.ack_timeout)
 
     async def seek_group(self):
+        async with self._in_load("seek_group"):
+            await self._seek()
+
+    async def _seek(self):
         self._note("seek_group")
         if self._mix.has("seek_group=back"):
             await self._client.seek_group(GROUP, None, self.old_end)
@@ -222,7 +252,8 @@ class Operator:
         discard = self._mix.has("restore_parked=discard")
         for _, place, item in await self._parked():
             self._give_up([item] * discard)
-            return await self._client.restore_parked(GROUP, [place], discard=discard)
+            async with self._in_load("restore_parked"):
+                return await self._client.restore_parked(GROUP, [place], discard=discard)
         return False
 
     async def skip_records(self):
@@ -241,14 +272,16 @@ class Operator:
     async def erase(self):
         victim = self._rng.choice([it for it in self._history.items if it.key and not it.is_old])
         items = [it for it in self._history.items if (it.topic, it.key) == (victim.topic, victim.key)]
-        await self._remove("erase", items)
+        async with self._in_load("erase"):
+            await self._remove("erase", items)
 
     # -- pauses and recalls -------------------------------------------------
 
     async def pause_group(self):
         began = self._bus.clock.time()
         await self._fill_prefetch()
-        await self._client.pause_group(GROUP)
+        async with self._in_load("pause_group"):
+            await self._client.pause_group(GROUP)
         stop = self._note_stop("pause")
         await self._hold()
         await self.look()
@@ -297,12 +330,12 @@ class Operator:
         items = await self._publish_backlog()
         await self._bus.advance(self._rng.uniform(0, 2 * QUICK))
         if self._mix.has("leader_dies=before"):
-            await self.change_leader()
+            await self._kill_leader()
         return items
 
     async def _hold(self):
         if self._mix.has("leader_dies=after"):
-            await self.change_leader()
+            await self._kill_leader()
         # The longest time outlasts ``ack_timeout`` and ``max_lease``, and the shortest ends during a call.
         await self._bus.advance(self._rng.choice((QUICK / 4, RESTART, RESTART, 2 * TIMEOUT)))
 
@@ -364,5 +397,9 @@ class Operator:
         return False
 
     async def change_leader(self):
+        async with self._in_load("change_leader"):
+            await self._kill_leader()
+
+    async def _kill_leader(self):
         self._note("change_leader")
         self._bus.restart_broker()

@@ -11,6 +11,7 @@ from holdfast.testing import TestBus
 from tests.support.scheduler_kit import unpack
 
 from .history import Delivery
+from .table import STEP_PAUSE
 from .worker import id_of
 
 #: One step of waiting lets this many virtual seconds pass.
@@ -26,6 +27,9 @@ class WatchedBus(TestBus):
         # A transaction's id chooses the partition of its records without keys.
         client._effects = replace(client._effects, transaction_id=partial(random.Random(0).randbytes, 16))
         super().__init__(client)
+        if history.mix.has("tiny_steps"):
+            self._broker.settings = replace(self._broker.settings, retries_per_step=1, step_pause=STEP_PAUSE)
+            self._broker.restart()
         self._history = history
         self._order = random.Random(history.mix.seed).choice(("live first", "replays first", "changing"))
         self._watch()

@@ -6,6 +6,7 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass, field
 
+from holdfast.chaos.sim.checks.group_loads import GroupLoads
 from holdfast.client.handlers.scheduling.core import CANCEL_GRACE
 
 from .drawing import Mix
@@ -109,6 +110,7 @@ class History:
         unused: the drawn names that had no effect: actions without an object, and limits that never bound.
         deaf_kind: the kind of records whose calls ignore their cancellation at present.
         short_ways: how many deliveries took the short way.
+        loads: counts the steps of loads, and the actions that fall into them.
     """
 
     mix: Mix
@@ -123,6 +125,7 @@ class History:
     is_cured: bool = False
     deaf_kind: str | None = None
     short_ways: int = 0
+    loads: GroupLoads = field(default_factory=GroupLoads)
 
     def require(self, holds, text):
         """Note a violation. Its text begins with the name of the broken rule, and a colon."""

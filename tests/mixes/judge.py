@@ -37,6 +37,7 @@ def judge(history, ending):
         _order,
         _blame,
         _attempts,
+        _kept_attempts,
         _results,
         _replay,
         _slots,
@@ -193,6 +194,14 @@ def _attempts(history, ending):
             if item.kind == "fails" and mix.has("retry") and second.attempt > first.attempt:
                 is_due = second.began >= first.ended + BACKOFF - _MOMENT or item.is_moved
                 require(is_due or not is_proven, f"attempts: {item} was retried early")
+
+
+def _kept_attempts(history, ending):
+    """Check that the leader forgets no failure of a record, unless an operator has made the record new."""
+    for (item, _), deliveries in _by(lambda it: (it.item, it.is_replayed), history.deliveries).items():
+        for first, second in pairwise(deliveries):
+            is_new = item.is_moved or any(first.at <= at <= second.at for at in history.rewinds)
+            history.require(second.attempts >= first.attempts or is_new, f"attempts: {item} got one back")
 
 
 def _results(history, ending):

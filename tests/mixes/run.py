@@ -26,7 +26,19 @@ from .actions import REPLAY, Operator, size_of
 from .bus import WatchedBus
 from .history import STUCK, UNFIT, History, Item
 from .judge import Ending, judge, most_crashes
-from .table import ACTIONS, BACKOFF, KINDS, LIMITS, MAY_SEARCH, QUICK, RESTART, SET_LATER, SWEEP, TIMEOUT
+from .table import (
+    ACTIONS,
+    BACKOFF,
+    KINDS,
+    LIMITS,
+    MAY_SEARCH,
+    QUICK,
+    RESTART,
+    SET_LATER,
+    STEP_PAUSE,
+    SWEEP,
+    TIMEOUT,
+)
 from .worker import DEAD, GROUP, RESULTS, Worker, id_of, options_of, topics_of
 
 _PARTITIONS = 6
@@ -48,7 +60,7 @@ async def run(mix):
     history, rng = History(mix), random.Random(mix.seed)
     client = holdfast.connect("broker.invalid:7450")
     # A runner's last wait for calls that ignore cancellation is in real time, on which no run may depend.
-    with patch.object(runner, "_LAST_WAIT", 0):
+    with patch.object(runner, "_LAST_WAIT", 0), history.loads.counting():
         async with WatchedBus(client, history) as bus:
             await _Scenes(client, bus, history, rng).play()
     return history
@@ -370,7 +382,10 @@ class _Scenes:
             probe = self._item("healthy", self._key(range(_BAD_PARTITIONS, _PARTITIONS)), topic="t.a")
             await self._publish([probe])
             await self._wait_until_handled()
-            waits += [it.ended - probe.at for it in history.successes(is_replayed=False) if it.item is probe]
+            ends = [it.ended for it in history.successes(is_replayed=False) if it.item is probe]
+            waits += [
+                end - probe.at - STEP_PAUSE * history.loads.steps_between(probe.at, end) for end in ends
+            ]
             await bus.advance(self._rng.uniform(0, TIMEOUT / 2))
         if not mix.has("prefetch", "prefetch_bytes"):
             longest = max(waits, default=0)

@@ -17,6 +17,8 @@ GRACE = 3 * TIMEOUT
 DEAF = 70.0
 #: A retry waits at least this many seconds, and a killed worker is back after that many.
 BACKOFF, RESTART = 2.0, 10.0
+#: A slow load reads one retry, and then pauses for this many seconds.
+STEP_PAUSE = 0.5
 
 
 class Entry(NamedTuple):
@@ -120,6 +122,15 @@ KINDS = {
     "filter_error": flag("where"),
 }
 
+#: These actions must fall into a slow load. The values are their names in ``GroupLoads.counts``.
+IN_LOADS = {
+    "pause_group": "pause",
+    "seek_group": "seek",
+    "restore_parked": "restore",
+    "erase": "erase",
+    "change_leader": "election",
+}
+
 #: These choices change how another choice is played.
 VARIANTS = {
     # From the arrival of the bad records on, the calls for this kind take long, and go on when cancelled.
@@ -128,6 +139,8 @@ VARIANTS = {
     "set_later": flag(" ".join(SET_LATER)),
     # The leader is killed just before or just after an operator stops work.
     "leader_dies": one_of("before", "after", needs=("pause_group recall",)),
+    # Each load of the group takes many steps, and the leader is killed just before each action of `IN_LOADS`.
+    "tiny_steps": flag("parked", " ".join(IN_LOADS), excludes=_UNLEASED),
 }
 
 #: These are the client's actions on groups, and faults of workers and brokers. ``actions.py`` has each.

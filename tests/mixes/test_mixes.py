@@ -2,7 +2,7 @@
 
 import pytest
 
-from holdfast.chaos.sim.bugs import recall_bugs, short_way_bugs
+from holdfast.chaos.sim.bugs import loading_bugs, recall_bugs, short_way_bugs
 from holdfast.client.handlers.scheduling.recalled import RecalledJobs
 from holdfast.cluster.delivery.group.send.sending import Sending
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
@@ -14,6 +14,7 @@ from tests.support.seeds import SEED
 from .drawing import Mix
 from .rounds import Rounds
 from .run import run
+from .table import IN_LOADS
 
 #: These mixes have broken a promise, or show a planted bug.
 FOUND = {
@@ -254,6 +255,40 @@ async def test_the_check_finds_a_planted_bug_of_a_pause_or_a_recall(name, rule, 
 async def test_the_check_finds_a_planted_bug_of_the_short_way(name, rule, text):
     assert await violations(text) == []
     with next(bug for bug in short_way_bugs.PLANTED if bug.name == name).planted():
+        assert rule in str(await violations(text))
+
+
+IN_SLOW_LOADS = (
+    "1 ordering=key tiny_steps pause_group seek_group=back restore_parked=retry erase change_leader"
+)
+
+
+async def test_each_action_falls_into_a_load():
+    history = await run(Mix.parse(IN_SLOW_LOADS))
+    assert history.violations == []
+    assert set(+history.loads.counts) == set(IN_LOADS.values())
+
+
+async def test_a_mix_with_tiny_steps_fails_unless_its_action_falls_into_a_load(monkeypatch):
+    monkeypatch.setattr("tests.mixes.bus.STEP_PAUSE", 0.0)
+    assert "load: erase fell into no load" in str(await violations("1 ordering=key tiny_steps erase"))
+
+
+@pytest.mark.parametrize(
+    ("name", "rule", "text"),
+    [
+        ("load_misses_change", "progress:", "1 ordering=key tiny_steps restore_parked=retry"),
+        (
+            "step_skips_row",
+            "attempts:",
+            "3 ordering=none concurrency=4 retry=endless fails tiny_steps relax_leases=lifted change_leader",
+        ),
+        ("load_loses_claims", "duplicate:", "1 ordering=key workers=2 tiny_steps change_leader"),
+    ],
+)
+async def test_the_check_finds_a_planted_bug_of_a_load(name, rule, text):
+    assert await violations(text) == []
+    with next(bug for bug in loading_bugs.PLANTED if bug.name == name).planted():
         assert rule in str(await violations(text))
 
 
