@@ -23,6 +23,8 @@ _WITH_RECORDS = frozenset((Table.JOURNAL, Table.DELAYED))
 _FIRST_ROWS = 32
 #: A scan checks for cold data after this many rows. After a miss, it looks up to ``_MOST_ROWS`` ahead.
 _UNCHECKED_ROWS, _MOST_ROWS = 256, 8_192
+#: A retry row takes up to a page, and a scan of them ends with its partition or its step.
+_MOST_RETRY_ROWS = 512
 #: No disk answers sooner, so a quicker touch needs no count of faults, which costs as much as the touch.
 _QUICKEST_READ_S = 10e-6
 _JOURNAL, _INDEX = Table.JOURNAL, Table.INDEX
@@ -136,11 +138,12 @@ class ReadAhead:
 
     def _runs(self, table: Table, cursor: Any, rows: Iterator[Any], values: bool) -> Iterator[Iterator[Any]]:
         always_asks, ahead = values and table in _WITH_RECORDS, _FIRST_ROWS
+        most = _MOST_RETRY_ROWS if table is Table.RETRIES else _MOST_ROWS
         yield islice(rows, self._prepare(table, bytes(cursor.key()), ahead, values) if always_asks else ahead)
         # The cursor rests on the last row that was read, and has no key at the end of the table.
         while last := bytes(cursor.key()):
             if always_asks or self._is_alert():
-                ahead = min(4 * ahead, _MOST_ROWS)
+                ahead = min(4 * ahead, most)
                 yield islice(rows, self._prepare(table, last + b"\x00", ahead, values))
             else:
                 yield islice(rows, _UNCHECKED_ROWS)
