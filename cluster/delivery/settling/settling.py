@@ -36,6 +36,8 @@ from holdfast.v1 import log_pb2
 #: queued.
 ENOUGH_CHUNKS = 1_024
 ENOUGH_CHARGES = 256
+#: A group delivers nothing while this many charges wait for the log, as each operation looks at them all.
+_MOST_READY_CHARGES = 8_192
 #: One operation has at most this many dead letters, because making one takes about 0.2 ms of the event loop.
 MAX_LETTERS = 100
 
@@ -236,6 +238,15 @@ class Settling:
     def no_room(self) -> bool:
         """Tell whether dead letters wait for disk space, or for their records to be repaired."""
         return self._held > 0
+
+    @property
+    def is_behind(self) -> bool:
+        """Tell whether records fail faster than the log stores their failures.
+
+        This ends with the operation in flight at the latest, so charges that wait for space stop nothing.
+        """
+        ready = len(self._charges) - self._held - self._cold
+        return ready >= _MOST_READY_CHARGES and self.in_flight is not None and bool(self.in_flight.charges)
 
     def charged(self) -> dict[PartitionKey, set[int]]:
         """Return the records for which a charge is queued or in flight."""

@@ -233,7 +233,7 @@ class Sending:
         is_spread = not self._state.owned and self.definition.semantics != Semantics.AT_MOST_ONCE
         if is_spread and (free := self.spreading.allowance(session, now)) is not None:
             wanted = min(wanted, free)
-        is_stopped = self._state.gathering or self._state.limits.is_paused
+        is_stopped = self._state.gathering or self._state.limits.is_paused or self._settling.is_behind
         if is_stopped or not session.accepts_records or session.assignment_due:
             return 0
         return self.limits.allowance(session, wanted, now)
