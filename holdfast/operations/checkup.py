@@ -170,8 +170,8 @@ async def check_up(bus: Client, *, limit: int, whole: bool = False, timeout: flo
     if isinstance(behind, Summary) and isinstance(failing, Summary):
         found += findings.of_retention(failing)
         counts = {name: it.stuck for name, it in diagnoses.items()}
-        crashing = {name for name, it in diagnoses.items() if keeps_crashing(it)}
-        found += findings.of_groups(behind, failing, stuck, on_time, now, counts, pauses, crashing)
+        attended = {name for name, it in diagnoses.items() if it.members or keeps_crashing(it)}
+        found += findings.of_groups(behind, failing, stuck, on_time, now, counts, pauses, attended)
     found += [*findings.of_routes(routes, now), *findings.of_vacuum(health), *unseen]
     found += [*findings.of_replays(replays, pauses, now), *of_readings(activity)]
     found += [*of_outboxes(activity), *findings.of_totals(activity)]

@@ -277,7 +277,7 @@ def of_groups(
     now: datetime,
     stuck_counts: dict[str, int],
     paused: Collection[str],
-    crashing: Collection[str] = (),
+    attended: Collection[str] = (),
 ) -> Iterator[Finding]:
     """Yield the findings about missed records, stuck keys, failing filters, late groups and dead letters.
 
@@ -285,6 +285,7 @@ def of_groups(
         stuck: the records that have been stuck longest, for the groups that were examined.
         on_time: the groups whose old records need nobody.
         stuck_counts: the number of stuck records in each group, where it is known.
+        attended: groups with workers that the summary may lack, because they crash or wait for a load.
     """
     for name, use in sorted(failing.near_pauses.items()):
         title = f"Waiting records are filling a partition of group {name}"
@@ -330,7 +331,7 @@ def of_groups(
     for group in sorted(late, key=lambda it: bool(it.members)):
         advice = (
             "See what its records wait for."
-            if group.members or group.name in crashing
+            if group.members or group.name in attended
             else "It has no members. Start a worker, or delete the group if nobody needs it."
         )
         title = f"Group {group.name} is {duration(group.lag_seconds)} behind"

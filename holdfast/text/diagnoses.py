@@ -278,7 +278,8 @@ def _cause(found: _Diagnosis, fair_by: str | None) -> tuple[str, str]:
         case "delivery":
             return f"{wait}, although slots are free", "if this lasts, check the brokers and the network"
         case "loading":
-            return f"{wait} while the leader loads the group's retries", "the load ends by itself"
+            ready = f". {counted(found.members, 'worker')} will go on after that" if found.members else ""
+            return f"{wait} while the leader loads the group's retries{ready}", "the load ends by itself"
         case "leader":
             return (
                 f"{wait}, and the leader cannot keep up",

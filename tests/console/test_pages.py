@@ -690,6 +690,23 @@ async def test_the_overview_asks_for_one_diagnosis_of_a_troubled_group(shop, mon
     assert asked.await_count == 1
 
 
+async def test_workers_that_wait_for_a_load_are_not_called_missing(shop, monkeypatch):
+    await shop.bus.publish("orders", "x")
+    (received,) = await shop.bus.receive("billing")
+    await shop.bus.settle(nacks=[Nack(received.token, "bad")])
+    await shop.test.advance(120)
+    found = replace(await shop.bus.diagnose_group("billing"), stuck=0)
+    assert (await shop.bus.group("billing")).members == ()
+
+    for members in (0, 2):
+        diagnosis = replace(found, bottleneck="loading" if members else "no members", members=members)
+        monkeypatch.setattr(shop.bus, "diagnose_group", AsyncMock(return_value=diagnosis))
+        overview, page = words(await get(shop, "/")), words(await get(shop, "/groups/billing"))
+        assert ("delete the group if nobody needs it" in overview) == (not members)
+        assert ("No worker is running" in page) == (not members)
+    assert "2 workers will go on after that" in page
+
+
 async def test_a_groups_page_looks_up_the_topic_of_its_records_once(shop, monkeypatch):
     await shop.bus.publish_many("orders", ["first", "second", "third"], ["a", "b", "c"])
     await shop.bus.settle(nacks=[Nack(each.token, "bad") for each in await shop.bus.receive("billing", 3)])

@@ -257,6 +257,7 @@ def test_members_that_wait_for_a_load_are_not_reported_as_missing():
     world.lead()
     client.connect()
     assert (cause(world), look(world).lag, look(world).stuck) == ("LOADING", 4, 4)
+    assert look(world).members == 1
     world.advance(8)
     assert cause(world) == "RECORD"
 
