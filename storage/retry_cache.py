@@ -16,13 +16,12 @@ from bisect import bisect_right
 from collections import deque
 from contextlib import AbstractContextManager
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 #: A retry row's key is the key of its flow, followed by an offset of this many bytes.
 _OFFSET_BYTES = 8
 #: The cache knows the changes of the latest few periods. What was derived before them is dropped.
 _PERIODS, _PERIOD_CHANGES = 8, 32_768
-#: The flows share this many locks for ``Mark.turn``.
-_TURNS = 256
 
 #: This maps each flow to the numbers of its changes, and to the offsets that they changed.
 _Period = dict[bytes, tuple["array[int]", "array[int]"]]
@@ -49,7 +48,8 @@ class RetryCache:
         self._periods: deque[tuple[int, _Period]] = deque([(0, {})], maxlen=_PERIODS)
         self._values: dict[bytes, tuple[int, object]] = {}
         self._lock = threading.Lock()
-        self._turns = [threading.Lock() for _ in range(_TURNS)]
+        #: Flows share no lock, because the event loop must not wait while a thread reads another flow.
+        self._turns: WeakValueDictionary[bytes, threading.Lock] = WeakValueDictionary()
 
     def note(self, key: bytes) -> None:
         """Note that a retry row is about to be written or deleted."""
@@ -76,6 +76,10 @@ class RetryCache:
         if self.mark.number != self._count:
             self.mark = Mark(self, self._count)
 
+    def _turn(self, flow: bytes) -> threading.Lock:
+        with self._lock:
+            return self._turns.setdefault(flow, threading.Lock())
+
     def _get(self, flow: bytes, number: int) -> Derived | None:
         with self._lock:
             derived_at, value = self._values.get(flow, (-1, None))
@@ -101,7 +105,7 @@ class Mark(NamedTuple):
 
     def turn(self, flow: bytes) -> AbstractContextManager[object]:
         """Return a lock to hold from ``get`` to ``put``, so that threads do not all read the same rows."""
-        return self.cache._turns[hash(flow) % _TURNS]
+        return self.cache._turn(flow)
 
     def get(self, flow: bytes) -> Derived | None:
         """Return what was last derived from a flow's rows, or None if they must all be read."""

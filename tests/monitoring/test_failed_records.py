@@ -94,6 +94,14 @@ def test_a_report_reads_only_the_rows_that_have_changed(store):
     assert [read(), read()] == [(499, 1, 2), (499, 1, 0)]
 
 
+def test_a_reader_waits_only_for_a_reader_of_the_same_flow():
+    cache = retry_cache.RetryCache()
+    with cache.mark.turn(FLOW):
+        assert cache.mark.turn(FLOW).locked()
+        assert not any(cache.mark.turn(flow_keys.flow_key("h", 1, n)).locked() for n in range(5_000))
+    assert not cache._turns, "no lock outlives its readers"
+
+
 def test_an_installed_snapshot_replaces_what_was_cached():
     store = MemoryStore()
     retries.write(store.writer(), FLOW, 1, RetryRow(1, 0, State.WAITING, 5, 1))
