@@ -45,7 +45,7 @@ def showing_progress(how: str) -> Iterator[Callable[[int, int | None], None]]:
             yield update
     except KeyboardInterrupt:
         if total is None:
-            note("interrupted before any record was changed")
+            note("interrupted while looking for the records, so run the command again")
         else:
             note(
                 f"interrupted: {how} at least {line.count:,} of {counted(total, 'record')}; "

@@ -9,7 +9,13 @@ from typing import Any
 from typing_extensions import deprecated
 
 from holdfast.client.calls.base import Calls
-from holdfast.client.calls.failed_record_requests import list_places, restore, retry_pages, shared_timeout
+from holdfast.client.calls.failed_record_requests import (
+    list_places,
+    restore,
+    restore_unlisted,
+    retry_pages,
+    shared_timeout,
+)
 from holdfast.client.calls.lag import PartitionLag, read_lags
 from holdfast.client.calls.replays import check_replay_exists
 from holdfast.client.model.failed_places import FailedPlaces
@@ -35,7 +41,7 @@ from holdfast.client.transport.group_positions import log_warnings, position_fie
 from holdfast.common.argument_copies import snapshot
 from holdfast.common.group_position import GroupPosition
 from holdfast.common.time_window import missed_in_words
-from holdfast.errors import InvalidArgumentError, UnknownGroupError
+from holdfast.errors import InvalidArgumentError, PermissionDeniedError, UnknownGroupError
 from holdfast.v1 import groups_pb2
 from holdfast.v1.methods import Groups
 
@@ -351,7 +357,11 @@ class GroupCalls(Calls):
             if on_progress is not None:
                 on_progress(0, None)
             parked = groups_pb2.ListRetriesRequest(group=group, parked_only=True, replay=replay)
-            places = await list_places(self._connected, parked, time_left, None, None)
+            try:
+                places = await list_places(self._connected, parked, time_left, None, None)
+            except PermissionDeniedError:
+                # Up to release 1.1, the grant to restore a group's records does not allow listing them.
+                return await restore_unlisted(self._connected, request, time_left())
         return await restore(self._connected, request, places, time_left, on_progress)
 
     @deprecated("use restore_parked; this call does not restore a backup", category=None)
