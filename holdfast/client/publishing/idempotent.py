@@ -54,6 +54,9 @@ from holdfast.v1.methods import EventBus
 _LAST_WORD = 0.5
 #: The shortest sleep in seconds, so that a timer that fires just before a deadline causes no busy loop.
 _SHORTEST_SLEEP = 0.001
+#: A burst ends after this time. A program may publish for minutes without awaiting, and its last records must
+#: not fail because its first ones are late.
+_BURST_SECONDS = 1.0
 
 logger = logging.getLogger("holdfast.client.idempotent")
 
@@ -66,6 +69,7 @@ class _Burst:
     returns just then would store rows 30 to 60 of an outbox before rows 0 to 29.
     """
 
+    deadline: float
     is_given_up: bool = False
 
 
@@ -222,8 +226,9 @@ class KeyedProducer:
                 return future
         wait = to_seconds(timeout, self._options.delivery_timeout)
         patience = max(wait, self._options.delivery_timeout)
-        burst = self._burst(topic, lane, patience)
-        item = _Item(record, token, future, size, self._loop.time() + patience, patience, priority, burst)
+        deadline = self._loop.time() + patience
+        burst = self._burst(topic, lane, patience, deadline)
+        item = _Item(record, token, future, size, deadline, patience, priority, burst)
         because = partial(self._because, topic, lane)
         self._expiry.watch(future, wait if wait < patience else wait + _LAST_WORD, because)
         if gathered is None:
@@ -232,11 +237,12 @@ class KeyedProducer:
             gathered.append(item)
         return future
 
-    def _burst(self, topic: str, lane: Lane, timeout: float) -> _Burst:
-        if (burst := self._bursts.get((topic, lane, timeout))) is None:
+    def _burst(self, topic: str, lane: Lane, timeout: float, deadline: float) -> _Burst:
+        burst = self._bursts.get((topic, lane, timeout))
+        if burst is None or deadline > burst.deadline + _BURST_SECONDS:
             if not self._bursts:
                 self._loop.call_soon(self._bursts.clear)
-            burst = self._bursts[topic, lane, timeout] = _Burst()
+            burst = self._bursts[topic, lane, timeout] = _Burst(deadline)
         return burst
 
     def _because(self, topic: str, lane: Lane) -> str:
@@ -275,7 +281,7 @@ class KeyedProducer:
         mark = object()
         for item in items:
             # With deadlines of their own, the first records could expire while the others are still sent.
-            item.whole, item.deadline = mark, items[0].deadline
+            item.whole, item.deadline, item.burst = mark, items[0].deadline, items[0].burst
             self._enqueue(topic, lane, item)
 
     async def flush(self) -> None:

@@ -175,3 +175,33 @@ async def test_no_record_passes_one_with_its_deadline_that_was_given_up(refuses_
     assert rig.seconds < 3
     await asyncio.gather(other_topic, patient, later)
     assert (rig.stored, rig.producers.buffered) == ([b"other", b"patient", b"later"], 0)
+
+
+def block_the_loop(rig: Rig, seconds: float) -> None:
+    """Let time pass within one turn of the loop, as a program does that reads a slow source."""
+    loop, time = rig.producer.loop, rig.producer.loop.time
+    loop.time = lambda: time() + seconds
+
+
+@in_virtual_time
+async def test_a_late_record_does_not_fail_those_that_a_long_turn_of_the_loop_published_later() -> None:
+    rig = Rig(delivery_timeout=3)
+    late = rig.publish("orders", b"late")
+    block_the_loop(rig, 3.1)
+    await rig.publish("orders", b"in time")
+    with pytest.raises(DeadlineExceededError):
+        await late
+    assert rig.stored == [b"in time"]
+
+
+@in_virtual_time
+async def test_a_whole_request_stays_whole_if_the_program_stalls_within_it() -> None:
+    rig = Rig(delivery_timeout=3)
+    futures = [rig.publish("orders", b"late")]
+    block_the_loop(rig, 0.9)
+    with rig.producer.together("orders"):
+        futures.append(rig.publish("orders", b"first"))
+        block_the_loop(rig, 2.2)
+        futures.append(rig.publish("orders", b"second"))
+    await asyncio.gather(*futures, return_exceptions=True)
+    assert rig.stored == []
