@@ -14,7 +14,8 @@ _FORM = "write host:port without a scheme or a password, and several with commas
 #: gRPC would look up anything else as a host name, so that a typing error would look like an outage.
 _USABLE = re.compile(
     r"""
-      (dns:(//[^/@\s]*/|/)?)? (\[[^]\s]+\] | [^\s;,@/:]+ | [0-9a-f:.]+(%\w+)?) :\d+ ([?#].*)?
+      (dns:(//[^/@\s]*/|/)?)? (\[[^]\s]+\] | [^][\s;,@/:='"`$<>{}()\\]+ | [0-9a-f:.]+(%\w+)?)
+      :\d+ ([?#].*)?
     | ipv[46]:/*[^\s;@/]+
     | (unix|unix-abstract|vsock|xds|google-c2p(-experimental)?):.+
     """,
@@ -54,8 +55,9 @@ def sort_addresses(endpoints: str | Sequence[str]) -> Addresses:
         if _is_usable(entry):
             found.usable.append(entry)
         else:
-            # A comma in a password has split its URL, so the entries before an @ may hold a part of it.
+            # A comma in a password splits its URL, so entries before an @ or after a = may hold a part of it.
             is_cut = "@" not in entry and any("@" in later for later in entries[at:])
+            is_cut |= any("=" in earlier for earlier in entries[:at])
             found.unusable.append(_without_password(entry, is_cut=is_cut))
     return found
 

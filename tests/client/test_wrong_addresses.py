@@ -16,6 +16,7 @@ WITH_PASSWORDS = [
     "holdfast://me:s3cret,s3cret,s3cret@host:7450",
     "holdfast://host:7450?password=s3cret@s3cret",
     "host:7450;password=s3cret",
+    "holdfast://host:7450?password=s3cret,s3cret",
     "dns:///me:s3cret@host:7450",
 ]
 
@@ -42,6 +43,7 @@ def test_the_forms_of_grpc_are_usable(address):
     [
         *("", [], "host", "host:", ":1", "host:x", "host:70000", "host:²", ["a:1,b:2"]),
         *("holdfast://a:1", "PLAINTEXT://a:1,SSL://b:2", "tcp:a:1", "dns://a:1", "a:1 b:2", "a:1;b:2"),
+        *('"a:1,b:2"', "'a:1,b:2'", "[a:1,b:2]", '["a:1", "b:2"]', "${BROKER}:1", "<host>:1", "BROKERS=a:1"),
         *WITH_PASSWORDS,
     ],
 )
