@@ -379,7 +379,7 @@ class Appender:
                 await asyncio.wait([call], timeout=_SILENCE_SECONDS)
                 if call.done():
                     response = call.result()
-                    link.answered(load, now() - sent_at)
+                    link.answered(load, now() - sent_at, size)
                     return response
                 if await self._connection.newer_leader(term, besides=self._leader.address):
                     raise OutcomeUnknownError("the leader has been replaced")

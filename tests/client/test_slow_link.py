@@ -379,3 +379,33 @@ def test_a_small_event_does_not_wait_for_the_turn_of_a_large_request(scene):
 
     scene.play(story)
     assert scene.play(count) == 1
+
+
+def test_transactions_that_a_backlog_limit_holds_do_not_queue_for_long_after_an_outage(scene):
+    definition = GroupDefinition(topics=["t"], start="earliest", ordering="none")
+
+    async def forward(bus, record):
+        async with bus.transaction() as own:
+            own.consume(record)
+            own.publish("out", bytes(100_000))
+
+    async def story(bus):
+        await bus.create_topic("out", backlog=["stuck=1"])
+        await many(bus, [b"x"] * 72)
+        async with (
+            bus.join("stuck", definition=GroupDefinition(topics=["out"])),
+            bus.join("g", definition=definition, max_in_flight=24) as member,
+        ):
+            records = aiter(member)
+            await bus.publish_many("out", [b"x"] * 3)
+            await asyncio.sleep(2)
+            bus._connected.link.timed_out(len(LARGE))
+            times = []
+            for _ in range(3):
+                began = scene.now
+                await all_of([forward(bus, await anext(records)) for _ in range(24)])
+                times.append(scene.now - began)
+        return times
+
+    times = scene.play(story)
+    assert 2 < times[-1] < 3  # The brokers hold all the transactions at once.

@@ -371,7 +371,7 @@ class Connection:
                 # Only a large answer needs the added time, and this answer may well be empty.
                 call = unless_frozen(call, try_seconds, endpoint, self.endpoints, self.effects.jitter)
             response = await self._unless_elected(call, request, endpoint)
-            self.link.answered(load, _loop_time() - sent_at)
+            self.link.answered(load, _loop_time() - sent_at, size)
             self.budget.answered()
             self.answered(endpoint)
             return response

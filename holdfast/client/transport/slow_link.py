@@ -25,8 +25,9 @@ _FULL_BYTES = 4 << 20
 _MARGIN_BYTES = 1 << 10
 #: A request that takes this long, whether it succeeds or not, may have been held up by the link.
 SLOW_SECONDS = 1.5
-#: Requests take turns for this long after the last sign of a slow link. Without an end, a transaction that
-#: brokers hold back at a topic's limit could delay other topics, days after an outage of a fast link.
+#: At a backlog limit, brokers hold a transaction that consumes records for up to 5 s, and then commit it.
+_HELD_SECONDS = 6.0
+#: Requests take turns for this long after the last sign of a slow link.
 _TURNS_SECONDS = 120.0
 
 #: The silence of one request cannot tell a slow link from a frozen broker, so the advice names both.
@@ -61,39 +62,45 @@ class LinkState:
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         self._turns_until = -math.inf
+        #: While requests take turns, this many bytes may be in flight.
+        self._room = _SMALL_BYTES
         self.request_bytes = _FULL_BYTES
         self.is_outage = False
 
     def has_room(self, size: int) -> bool:
         """Tell whether so many bytes may be on their way at once. Only a timeout puts a limit on them."""
-        return (
-            size <= self.request_bytes
-            or self.request_bytes == _FULL_BYTES
-            or self._now() >= self._turns_until
-        )
+        return size <= self._room or not self._has_turns()
 
     def timed_out(self, size: int) -> None:
         """Note that a request got no answer in time. A small request says nothing about the link's speed."""
         self.shrink(size)
         if is_large(size):
-            self._turns_until = self._now() + _TURNS_SECONDS
+            self._room, self._turns_until = _SMALL_BYTES, self._now() + _TURNS_SECONDS
 
     def shrink(self, size: int) -> None:
         """Note a late request that brokers may have held back. New ones get small, but take no turns."""
         if is_large(size):
             self.request_bytes = _SMALL_BYTES
 
-    def answered(self, size: int, seconds: float) -> None:
-        """Note how long the answer to a request took. ``size`` includes the requests that were before it."""
+    def answered(self, load: int, seconds: float, size: int = 0) -> None:
+        """Note how long the answer to a request of ``size`` bytes took, with ``load`` bytes in flight."""
         self.is_outage = False
+        doubled = 2 * load + _MARGIN_BYTES
         if seconds < SLOW_SECONDS:
-            self.request_bytes = max(self.request_bytes, min(2 * size + _MARGIN_BYTES, _FULL_BYTES))
-        elif is_large(size) and self._now() < self._turns_until:
+            self.request_bytes = max(self.request_bytes, min(doubled, _FULL_BYTES))
+        # Brokers hold a transaction for half of its attempt's limit, which grows with its size. If that
+        # counted as slow, a fast link would carry few requests at a time for as long as the backlog lasts.
+        if seconds < min(SLOW_SECONDS + Timeouts().travel_seconds(size) / 2, _HELD_SECONDS):
+            self._room = max(self._room, doubled)
+        elif is_large(load) and self._has_turns():
             self._turns_until = self._now() + _TURNS_SECONDS
 
     def explain(self, message: str, size: int) -> str:
         """Do what ``with_size`` does, unless an outage is known to be the cause."""
         return message if self.is_outage else with_size(message, size)
+
+    def _has_turns(self) -> bool:
+        return self._now() < self._turns_until
 
 
 @dataclass(slots=True)

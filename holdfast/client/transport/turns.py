@@ -73,7 +73,7 @@ class Turns:
             if not turn.begun.done():
                 text = "the request has waited for its turn behind other large requests"
                 text += ", which the brokers have not served" if self._link.is_outage else ""
-                raise DeadlineExceededError(self._link.explain(text, self._in_flight + size))
+                raise DeadlineExceededError(self._link.explain(text, self._in_flight))
             load, began = turn.begun.result(), loop.time()
             arrival = loop.call_later(self._longest_travel(load, began), self._end, turn)
             try:

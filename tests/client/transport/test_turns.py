@@ -28,7 +28,7 @@ class Link:
         async with self.turns.take(size, timeout) as load:
             waited = round(self.now() - began)
             await asyncio.sleep(seconds)
-            self.state.answered(load, seconds)
+            self.state.answered(load, seconds, size)
         return waited
 
     async def send_all(self, count, seconds=1):
@@ -44,7 +44,7 @@ async def test_nothing_waits_on_a_link_without_timeouts():
 async def test_slow_answers_keep_the_turns_and_quick_ones_double_the_room():
     link = Link()
     for _ in range(20):
-        assert await link.send_all(3, seconds=4) == [0, 4, 8]
+        assert await link.send_all(3, seconds=5) == [0, 5, 10]
     waits = await link.send_all(12)
     assert (waits[:3], max(waits)) == ([0, 1, 1], 3)
 
@@ -95,3 +95,13 @@ async def test_a_request_that_brokers_hold_back_keeps_its_turn_only_while_its_by
         assert await link.send(seconds=0.01) == wait
         held.cancel()
         await asyncio.wait([held])
+
+
+@in_virtual_time
+async def test_brokers_that_hold_each_request_for_seconds_do_not_keep_a_fast_link_narrow():
+    async def keep_sending():
+        return [await link.send(seconds=3.6) for _ in range(10)]
+
+    link = Link()
+    waits = await asyncio.gather(*[keep_sending() for _ in range(20)])
+    assert {max(each[6:]) for each in waits} == {0}
