@@ -1,9 +1,11 @@
 """A checkup says what it has left out, and how old its figures are."""
 
-from holdfast import GroupDefinition, Nack
+import pytest
+
+from holdfast import BacklogLimit, GroupDefinition, Nack
 from holdfast.operations import checkup
 from holdfast.operations.checkup import check_up
-from holdfast.rpc.services.monitoring import scans
+from holdfast.rpc.services.monitoring import activity, readings, scans
 
 
 async def abandon(client, test, count):
@@ -71,3 +73,27 @@ async def test_old_figures_come_with_their_age(client, test, monkeypatch):
     await test.advance(45)
     (caveat,) = (await check_up(client, limit=1)).caveats
     assert caveat == "the figures of groups and topics were counted 45 s ago"
+
+
+@pytest.fixture
+def broker_readings(monkeypatch):
+    """List the readings of the broker that a later fixture starts. A TestBus does not serve them."""
+    made = []
+    monkeypatch.setattr(activity, "Readings", lambda node: made.append(readings.Readings(node)) or made[-1])
+    return made
+
+
+async def test_a_backlog_does_not_age_while_its_figures_are_cached(
+    broker_readings, client, test, monkeypatch
+):
+    monkeypatch.setattr(scans, "_cached_seconds", lambda rows: 20 * bool(rows))
+    await client.create_topic("orders", partitions=1)
+    await client.change_topic("orders", backlog=[BacklogLimit("billing", max_lag_ms=10_000)])
+    async with client.join("billing", GroupDefinition(topics=["orders"])) as member:
+        await client.publish("orders", b"x")
+        (record,) = await member.take(1)
+        ((_, _, used),) = await broker_readings[-1].read_topics()
+        member.ack(record)
+        await member.settled()
+        await test.advance(15)
+        assert await broker_readings[-1].read_topics() == [("backlog_full", "orders", used)]

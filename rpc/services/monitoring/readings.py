@@ -120,14 +120,14 @@ class Readings:
         node = self._node
         if node.bridge.progress.role is not Role.LEADER:
             return []
-        await self._backlog_scan.refresh()
-        now_us = node.bridge.stamp_us()
+        await (scanner := self._backlog_scan).refresh()
+        # A record may have been settled since the scan, so its age counts only up to the time of the scan.
         found = [
             ("backlog_full", topic, it.used)
-            for topic, backlogs in self._backlog_scan.scan.found.items()
-            for it in limiting(backlogs, now_us)
+            for topic, backlogs in scanner.scan.found.items()
+            for it in limiting(backlogs, scanner.as_of_us)
         ]
-        found += await asyncio.to_thread(self._of_timers, now_us)
+        found += await asyncio.to_thread(self._of_timers, node.bridge.stamp_us())
         return [each for each in found if node.policy.may(Need(None, "topic", each[1]))]
 
     def _of_saturation(self) -> Iterator[Reading]:
