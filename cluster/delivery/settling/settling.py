@@ -40,6 +40,8 @@ ENOUGH_CHARGES = 256
 _MOST_READY_CHARGES = 8_192
 #: One operation has at most this many dead letters, because making one takes about 0.2 ms of the event loop.
 MAX_LETTERS = 100
+#: One operation has at most this many charges, because the engine sends no heartbeat while it applies them.
+MAX_CHARGES = 256
 
 
 #: A dead letter whose record is being fetched from the archive is tried again after this many seconds.
@@ -393,7 +395,10 @@ class Settling:
         self._held = self._cold = 0
         for at, charge in enumerate(self._charges):
             place = charge.key, charge.offset
-            if charge.key in skip or place in places or len(taken) >= self._limits.max_settle_retries:
+            if len(taken) >= min(self._limits.max_settle_retries, MAX_CHARGES):
+                kept += self._charges[at:]
+                break
+            if charge.key in skip or place in places:
                 kept.append(charge)
                 continue
             if charge.dead and now < self._no_room_until:

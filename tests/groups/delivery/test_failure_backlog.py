@@ -35,3 +35,14 @@ def test_deliveries_wait_while_many_failures_are_not_stored(monkeypatch, fate):
         world.settle_down()
         fail_all()
     assert len(a.seen) == len(world.retries()) == 40
+
+
+def test_a_flood_of_failures_is_stored_in_short_operations():
+    world = World({"t": 1})
+    a = Client(world, "a", definition=definition(ordering=bus_pb2.ORDERING_NONE))
+    world.publish("t", 0, *[b""] * 600)
+    world.run()
+    for place in list(a.handed):
+        a.nack(place, bus_pb2.NACK_KIND_PARK)
+    world.settle_down()
+    assert [len(flow.retries) for op in world.proposed for flow in op.settle.flows] == [256, 256, 88]
