@@ -19,6 +19,7 @@ from holdfast.cli.run import run
 from holdfast.client.model.groups import GroupDefinition
 from holdfast.client.model.retry import Retry
 from holdfast.cluster.commands import encode_op
+from holdfast.cluster.results import SameRetries
 from holdfast.errors import (
     GroupConflictError,
     OffsetOutOfRangeError,
@@ -36,7 +37,7 @@ async def test_calls_through_followers(tmp_path: Path) -> None:
         status = await clients[0].cluster.GetStatus(cluster_pb2.GetStatusRequest(), timeout=10)
         leader = int(status.leader_id[1]) - 1
         here, there = (n for n in range(3) if n != leader)
-        told: asyncio.Queue[frozenset[str]] = asyncio.Queue()
+        told: asyncio.Queue[frozenset[object]] = asyncio.Queue()
         _bridge(brokers[leader]).follow_groups(told.put_nowait)
         for number in range(5):
             await clients[here].publish(b"%d" % number)
@@ -45,12 +46,12 @@ async def test_calls_through_followers(tmp_path: Path) -> None:
 
         definition = bus_pb2.GroupDefinition(topics=["t"], ordering=bus_pb2.ORDERING_KEY)
         made = await through.PutGroup(groups_pb2.PutGroupRequest(name="g", definition=definition), timeout=10)
-        assert await told.get() == {"g"}
+        assert await told.get() == {SameRetries("g")}
         assert await other.GetGroup(groups_pb2.GetGroupRequest(name="g"), timeout=10) == made
         moved = await other.SeekGroup(
             groups_pb2.SeekGroupRequest(name="g", topic="t", to=bus_pb2.Position(offset=3)), timeout=10
         )
-        assert await told.get() == {"g"}
+        assert await told.get() == {SameRetries("g")}
         assert [(p.topic, p.floor, p.fence) for p in moved.partitions] == [("t", 3, moved.generation)]
         assert await through.GetGroup(groups_pb2.GetGroupRequest(name="g"), timeout=10) == moved
         definition.ordering = bus_pb2.ORDERING_NONE
