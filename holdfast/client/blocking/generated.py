@@ -756,7 +756,7 @@ class BlockingCalls:
         group: str,
         *,
         parked: bool = False,
-        keep: Callable[[RetryingRecord], bool] | None = None,
+        select: Callable[[RetryingRecord], bool] | None = None,
         replay: str | None = None,
         timeout: Duration | None = None,
         on_progress: Callable[[int], object] | None = None,
@@ -768,7 +768,7 @@ class BlockingCalls:
 
         Args:
             parked, replay: as for ``retries``.
-            keep: is called with each record, and tells whether to include it.
+            select: is called with each record, and tells whether to include it.
             timeout: the time limit of each request, which covers up to 1,000 records.
             on_progress: is called with the number of records found so far.
 
@@ -777,7 +777,7 @@ class BlockingCalls:
         """
         return self._inner.run(
             self._client.failed_places(
-                group, parked=parked, keep=keep, replay=replay, timeout=timeout, on_progress=on_progress
+                group, parked=parked, select=select, replay=replay, timeout=timeout, on_progress=on_progress
             )
         )
 

@@ -71,14 +71,14 @@ async def list_places(
     connection: Connection,
     request: groups_pb2.ListRetriesRequest,
     timeout: NextTimeout,
-    keep: Callable[[RetryingRecord], bool] | None,
+    select: Callable[[RetryingRecord], bool] | None,
     on_found: Callable[[int], object] | None,
 ) -> FailedPlaces:
     """See ``Client.failed_places``."""
-    places, request.places_only = FailedPlaces(), keep is None
+    places, request.places_only = FailedPlaces(), select is None
     async for page in retry_pages(connection, request, timeout):
         places.as_of_us = request.as_of_us = request.as_of_us or page.as_of_us
-        kept = (retry.place for retry in page.retries if keep is None or keep(from_retry(retry)))
+        kept = (retry.place for retry in page.retries if select is None or select(from_retry(retry)))
         places.extend((place.topic, place.partition, place.offset) for place in kept)
         if on_found is not None:
             on_found(len(places))

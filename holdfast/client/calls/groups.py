@@ -250,7 +250,7 @@ class GroupCalls(Calls):
         group: str,
         *,
         parked: bool = False,
-        keep: Callable[[RetryingRecord], bool] | None = None,
+        select: Callable[[RetryingRecord], bool] | None = None,
         replay: str | None = None,
         timeout: Duration | None = None,
         on_progress: Callable[[int], object] | None = None,
@@ -262,7 +262,7 @@ class GroupCalls(Calls):
 
         Args:
             parked, replay: as for ``retries``.
-            keep: is called with each record, and tells whether to include it.
+            select: is called with each record, and tells whether to include it.
             timeout: the time limit of each request, which covers up to 1,000 records.
             on_progress: is called with the number of records found so far.
 
@@ -271,7 +271,7 @@ class GroupCalls(Calls):
         """
         await check_replay_exists(self._connected, replay, timeout)
         request = groups_pb2.ListRetriesRequest(group=group, parked_only=parked, replay=replay)
-        return await list_places(self._connected, request, lambda: timeout, keep, on_progress)
+        return await list_places(self._connected, request, lambda: timeout, select, on_progress)
 
     async def diagnose_group(self, name: str, *, timeout: Duration | None = None) -> GroupDiagnosis:
         """Find out whether more workers would help a group that is behind, or what else holds it up.

@@ -166,7 +166,7 @@ async def confirm_for_error(request: Request, bus: Bus, name: str, action: Actio
             until = max(until, epoch_us(record.first_failed_at))
         return matches
 
-    records = await bus.failed_places(name, keep=has_error)
+    records = await bus.failed_places(name, select=has_error)
     chosen = {"error": form["error"], "until": until}
     previews = await read_previews(bus, list(islice(records, _MAX_STUCK)))
     return page(
@@ -186,7 +186,7 @@ async def resolve_error(bus: Bus, name: str, action: Action, form: Form) -> Resp
     _check_shown(form["error"], action)
     until = form.whole("until", 10**18) or 0
     records = await bus.failed_places(
-        name, keep=lambda it: epoch_us(it.first_failed_at) <= until and pattern_of(it) == form["error"]
+        name, select=lambda it: epoch_us(it.first_failed_at) <= until and pattern_of(it) == form["error"]
     )
     done = await bus.resolve_records(name, records, action)
     held = action != "retry" and any(it.held_by for it in done)
