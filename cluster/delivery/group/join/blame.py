@@ -99,7 +99,17 @@ def for_overrun(state: GroupState, session: Session, error: str, through: int, n
     # suspect claimed from an earlier leader, whose member has no lease number yet.
     may_wait = holder.alone and (holder.is_isolated or not holder.lease)
     waits_to_run_alone = may_wait and not ran_alone(state, session)
-    return NOBODY if waits_to_run_alone else Blame(_begun(state, session), EXPIRED, error)
+    if waits_to_run_alone:
+        return NOBODY
+    # A record whose commit the brokers have put off waits for them, and not for its call.
+    begun = {key: set(offsets) for key, offsets in _begun(state, session).items()}
+    for key, offset in list(holder.committing):
+        partition = state.partitions.get(key)
+        lease = None if partition is None else partition.flow.leases.at(offset)
+        if lease is None or lease.lease <= through:
+            holder.committing.remove((key, offset))
+            begun.get(key, set()).discard(offset)
+    return Blame(begun, EXPIRED, error)
 
 
 def _for_slow_caller(state: GroupState, session: Session, error: str, now: float) -> Blame:

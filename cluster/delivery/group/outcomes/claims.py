@@ -39,6 +39,17 @@ class Claim:
         self.renounced = False
         self.settle = log_pb2.SettleOp(group=group)
 
+    def note_refusal(self) -> None:
+        """Note that the member must repeat this commit, and forget earlier ones whose leases have ended."""
+        member = self.session.holder
+        for partition in self.partitions:
+            flow = partition.flow
+            member.committing -= {
+                it for it in member.committing if it[0] == flow.key and not flow.leases.at(it[1])
+            }
+            for it in flow.leases.of(self.holder):
+                member.committing.update((flow.key, offset) for offset in range(it.first, it.end))
+
     def settled(self) -> None:
         """Settle the claimed records, because the transaction is committed."""
         for partition in self.partitions:

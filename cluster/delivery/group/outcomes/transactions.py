@@ -85,6 +85,8 @@ class Transactions:
                 self._state.context.report(OutcomesReceived(self._state.name, claim.holder.in_flight))
             claim.settled()
         else:
+            if error.retriable and self._state.definition.max_lease_ms:
+                claim.note_refusal()
             claim.give_back()
         self._over(claim, now)
         return isinstance(error, _STALE_COPY_ERRORS)
