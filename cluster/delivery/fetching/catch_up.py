@@ -1,12 +1,12 @@
 """Paces the cursors of a group that has just been loaded.
 
-A cursor begins at the floor, and has to pass each failed record to queue it for its retry. That takes about
-as long as loading the record, so a group passes only some of them at a time, and then rests.
+A cursor begins at the floor, and has to pass each failed record to queue it for its retry. That takes
+longer than loading the record, so a group passes only some of them at a time, and then rests.
 """
 
 from __future__ import annotations
 
-#: A step and its rest take this many seconds for each failed record, which is about twice the work.
+#: A step and its rest take this many seconds for each failed record, of which the work takes most.
 _SECONDS_PER_RECORD = 16e-6
 
 
