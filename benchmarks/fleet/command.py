@@ -1,10 +1,10 @@
 """Measures a company's fleet: single events over many topics, beside NATS JetStream with fsync.
 
 Each system runs three servers. Real clients run in a few processes, each client with its own connections.
-Publishers send events of 200 B at random times, and one publisher in 25 commits them to an outbox. The
-groups take turns in ordering by key, by partition and not at all. A call takes 5 ms, and one event in a
-hundred fails once. Every tenth topic carries jobs of 4 to 20 s instead, which keep most of its members busy.
-On NATS, no group keeps an order, and no publisher has an outbox.
+Publishers send events of 200 B at random times, each with a call of its own. A handler's call takes 5 ms, and
+one event in a hundred fails once. Every tenth topic carries jobs of 4 to 20 s instead, which keep most of its
+members busy. Both systems do this same work, but only Holdfast keeps an order: its groups take turns in
+ordering by key, by partition and not at all.
 
 A trial publishes at one rate, and waits until its events are handled. An event's delay lasts from the time
 at which it was due to its first call in a group. The search doubles the rate until the p99 delay exceeds a
@@ -12,8 +12,8 @@ second, and then narrows the highest rate down to 10 %. The processor time for a
 work and the jobs of its trial. If the clients use most of the machine, the servers could do more on their
 own machines.
 
-Each figure is the median of the rounds, in which the systems take turns on new clusters. The run fails if a
-client raises an error, or if a group misses an event.
+Each figure is the median of the rounds, in which the systems take turns on new clusters. Each trial and each
+round's highest rate go to stderr. The run fails if a client raises an error, or if a group misses an event.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ import uvloop
 import holdfast
 from benchmarks.compare.runner import rotated
 from benchmarks.compare.table import number
+from benchmarks.fleet import on_holdfast
 from benchmarks.harness import calibration
 from benchmarks.options import Option, parse_options, refuse
 from benchmarks.rivals import AGAINST, ALONE, PEER, TITLES, choose_systems, running
@@ -124,6 +125,7 @@ async def measure(title: str, fleet: Fleet, servers: Sequence[int], options: arg
     await fleet.finish()
     if fleet.ledger.failures:
         raise SystemExit(f"{title}: a client has failed: {fleet.ledger.failures[0].text}")
+    print(f"{title}, highest rate of this round: {best.rate:,.0f} events/s", file=sys.stderr)
     (first, low), high = trials[FIRST_RATE], trials[best.rate][1]
     return Figures(
         best.rate,
@@ -149,7 +151,7 @@ async def _fleet_of(
     else:
         async with holdfast.connect(endpoints) as bus:
             await create_topics(bus, shape)
-        fleet = running_fleet(shape, endpoints, folder)
+        fleet = running_fleet(shape, endpoints, folder, clients=on_holdfast.__name__)
     async with fleet as started:
         yield started
 

@@ -1,7 +1,7 @@
 """Implements a fleet's workers and publishers with nats-py. Each has its own connection.
 
 A topic is a stream of three replicas. A group is a durable push consumer, which its members share as a queue
-group. That is the cheapest way to consume in Python, but it keeps no order. The publishers have no outbox.
+group. That is the cheapest way to consume in Python, but it keeps no order.
 """
 
 from __future__ import annotations
