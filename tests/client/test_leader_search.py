@@ -250,8 +250,10 @@ async def keep_searching(connection):
             return await connection.leader(10.0)
 
 
-@pytest.mark.parametrize("callers", [1, 10])
-def test_a_client_asks_each_broker_about_once_a_second_while_all_are_down(callers):
+@pytest.mark.parametrize(("callers", "has_proxy"), [(1, False), (10, False), (1, True)])
+def test_a_client_asks_each_broker_about_once_a_second_while_all_are_down(monkeypatch, callers, has_proxy):
+    monkeypatch.setattr(Endpoint, "reached", has_proxy)
+
     async def story(brokers):
         brokers.down = {"a:1", "b:1", "c:1"}
         searches = asyncio.gather(*[keep_searching(brokers.connection) for _ in range(callers)])
@@ -263,6 +265,21 @@ def test_a_client_asks_each_broker_about_once_a_second_while_all_are_down(caller
         brokers.elect("b:1")
         await asyncio.sleep(1.01)
         assert {found.address for found in searches.result()} == {"b:1"}
+
+    play(story)
+
+
+@pytest.mark.parametrize("seconds", [5.0, 5.2, 5.4, 5.6, 5.8])
+def test_a_search_stops_resting_when_its_channel_has_connected_again(monkeypatch, seconds):
+    async def story(brokers):
+        monkeypatch.setattr(Endpoint, "reached", property(lambda it: it.address not in brokers.down))
+        brokers.down = {"a:1", "b:1", "c:1"}
+        search = asyncio.create_task(keep_searching(brokers.connection))
+        await asyncio.sleep(seconds)
+        brokers.down.remove("b:1")
+        brokers.elect("b:1")
+        await asyncio.sleep(0.26)
+        assert search.result().address == "b:1"
 
     play(story)
 

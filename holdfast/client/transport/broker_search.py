@@ -39,10 +39,10 @@ _UNREACHED_SECONDS = 0.4
 #: ``_PAUSE_SHARE`` of the time searched so far, within these bounds, so it soon notices a short outage's end.
 _PAUSE_SECONDS = (0.02, 0.25)
 _PAUSE_SHARE = 0.25
-#: If no broker at all has answered for ``_LONG_OUTAGE_SECONDS``, a running client adds ``_REST_SECONDS`` to
-#: each pause. Otherwise a machine with many clients would spend its processors on failing calls.
+#: If no broker at all has answered for ``_LONG_OUTAGE_SECONDS``, a running client adds up to ``_RESTS``
+#: rests to each pause. Otherwise a machine with many clients would spend its processors on failing calls.
 _LONG_OUTAGE_SECONDS = 3.0
-_REST_SECONDS = 0.75
+_RESTS, _REST_SECONDS = 3, 0.25
 
 Condition = Callable[[ClusterStatus], bool]
 
@@ -172,14 +172,26 @@ class BrokerSearch:
                 else:
                     self._failed(endpoint, endpoint.foreign())
                     request = GetStatusRequest()
+            was_reached = endpoint.reached
             pause = min(pause, most_pause) * (0.5 + self._jitter() / 2)
             await asyncio.sleep(asked + pause - self._loop.time() if request.wait_ms else pause)
-            await self._rest_in_long_outage()
+            await self._rest_in_long_outage(endpoint, was_reached=was_reached)
 
-    async def _rest_in_long_outage(self) -> None:
-        """Prolong a pause, but only until any broker answers, because an election may follow at once."""
-        began = self.outage_began
-        if began is not None and self._loop.time() - began >= _LONG_OUTAGE_SECONDS and not self._starts:
+    async def _rest_in_long_outage(self, endpoint: Endpoint, *, was_reached: bool) -> None:
+        """Prolong a pause, but only until any broker answers, or gRPC has connected to this broker again.
+
+        An election may follow at once, and a member then has only 1.5 s to return. gRPC's own backoff takes
+        up to 0.6 s of that time, so a whole rest after it would leave no margin.
+
+        Args:
+            was_reached: the last call has failed although the channel was connected, as it is to a proxy.
+        """
+        for _ in range(0 if self._starts else _RESTS):
+            began = self.outage_began
+            if began is None or self._loop.time() - began < _LONG_OUTAGE_SECONDS:
+                return
+            if not was_reached and endpoint.reached:
+                return
             with suppress(TimeoutError):
                 async with asyncio.timeout(_REST_SECONDS):
                     await self._outage_ended.wait()
