@@ -154,24 +154,15 @@ async def test_a_fixed_mix_keeps_the_promises(text):
 HANGS_UNDER_A_RATE = (
     "16 ordering=key concurrency=1 max_lease=30 fair_by=key rate_limit=15/m hangs ignores_cancel=hangs"
 )
-#: This mark is not strict, because the virtual clock does not order two events of the same instant.
-KNOWN_RACE = pytest.mark.xfail(
-    reason="a retry that is on its way when a hanging call ends takes the free slot", strict=False
-)
 
 
-@pytest.mark.parametrize("seconds", [62.0, 66.0, pytest.param(70.0, marks=KNOWN_RACE), 70.002])
+@pytest.mark.parametrize("seconds", [62.0, 66.0, 70.0, 70.002])
 async def test_first_attempts_get_the_slot_of_a_hanging_call_under_a_rate(monkeypatch, seconds):
     monkeypatch.setattr("tests.mixes.worker.DEAF", seconds)
     assert await violations(HANGS_UNDER_A_RATE) == []
 
 
 @pytest.mark.release
-@pytest.mark.xfail(
-    reason="the rates repeat a cycle in which one record is always prefetched behind a hanging call",
-    raises=AssertionError,
-    strict=True,
-)
 async def test_a_healthy_record_gets_a_turn_while_an_endless_retry_hangs_in_each_worker():
     text = (
         "7933313340068 start=latest ordering=none payload on_unknown_type=reject retry=endless max_lease=30 "

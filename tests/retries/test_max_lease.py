@@ -368,6 +368,85 @@ async def test_the_limit_cancels_no_call(test, start):
     assert finished == [letter.value for letter in test.dead_letters("dead")] == [b"slow"]
 
 
+PAUSE, PAUSE_ENDS = "asks for no more records", "exceeded max_lease is over"
+
+
+@pytest.fixture
+def is_paused(monkeypatch):
+    """Return a function that tells whether all members have paused."""
+    members, init = [], MemberCore.__init__
+    monkeypatch.setattr(
+        MemberCore, "__init__", lambda it, *args, **named: members.append(it) or init(it, *args, **named)
+    )
+    return lambda: all(member.credits.paused for member in members)
+
+
+def count_lines(caplog, *texts):
+    return [sum(text in line for line in caplog.messages) for text in texts]
+
+
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+async def test_a_worker_whose_calls_all_hang_pauses_until_one_ends(
+    client, test, start, caplog, is_paused, ordering
+):
+    await start(lambda it: 6 * LONGEST if it.attempt == 1 else 0, ordering=ordering, attempts=0)
+    caplog.set_level(logging.WARNING, "holdfast")
+    await test.publish("t", b"hangs", "hangs")
+    await test.advance(5 * LONGEST)
+    assert count_lines(caplog, PAUSE, PAUSE_ENDS) == [1, 0]
+    assert is_paused()
+    await test.advance(LONGEST + 1)
+    assert count_lines(caplog, PAUSE, PAUSE_ENDS) == [1, 1]
+    assert (await client.group("g")).partitions[0].floor == 1
+
+
+@pytest.mark.parametrize(
+    "options", [{"attempts": 9}, {"attempts": 0, "max_lease": 0}, {"attempts": 0, "concurrency": 2}], ids=str
+)
+async def test_no_other_worker_with_a_hanging_call_pauses(test, start, caplog, is_paused, options):
+    await start(lambda _: 600, ordering="key", **options)
+    caplog.set_level(logging.WARNING, "holdfast")
+    await test.publish("t", b"hangs", "hangs")
+    await test.advance(2.5 * LONGEST)
+    assert count_lines(caplog, PAUSE) == [0]
+    assert not is_paused()
+
+
+@pytest.mark.parametrize(
+    "change", [{"max_lease": 0}, {"max_lease": 3_600}, {"retry": Retry(attempts=9, initial=1)}], ids=str
+)
+async def test_the_pause_of_a_hanging_worker_follows_the_limits(
+    client, test, start, caplog, is_paused, change
+):
+    await start(lambda _: 600, ordering="key", attempts=0)
+    caplog.set_level(logging.WARNING, "holdfast")
+    await test.publish("t", b"hangs", "hangs")
+    await test.advance(2 * LONGEST)
+    before = (await client.group("g")).definition
+    await client.put_group("g", replace(before, **change))
+    await test.advance(1)
+    assert count_lines(caplog, PAUSE, PAUSE_ENDS) == [1, 1]
+    assert not is_paused()
+    await client.put_group("g", before)
+    await test.advance(1)
+    assert count_lines(caplog, PAUSE, PAUSE_ENDS) == [2, 1]
+
+
+async def test_a_hanging_replayed_call_pauses_the_live_records_too(client, test, start, caplog, is_paused):
+    await start(lambda it: 3 * LONGEST if it.replay and it.attempt == 1 else 0, attempts=0, on_replay="run")
+    caplog.set_level(logging.WARNING, "holdfast")
+    await test.publish("t", b"old")
+    await test.advance(1)
+    await client.start_replay("fix", "g", start="earliest")
+    await test.advance(2 * LONGEST)
+    await test.publish("t", b"new")
+    await test.advance(1)
+    assert is_paused()
+    await test.advance(2 * LONGEST)
+    assert count_lines(caplog, PAUSE, PAUSE_ENDS) == [1, 1]
+    assert [record.value for record in test.calls("g")] == [b"old", b"old", b"new"]
+
+
 async def hang_under_a_rate(
     client, test, seconds, tenant_rate, *, tenants="a", attempts=3, rate_limit=None, **options
 ):
@@ -436,7 +515,7 @@ async def test_a_hanging_call_under_a_rate_uses_up_its_attempts_unless_a_backlog
 
 @pytest.mark.parametrize(("breaker", "calls"), [(None, 1), (Breaker(failures=1, rest=1), 2)])
 async def test_a_breakers_trial_does_not_wait_for_another_tenants_rate(client, test, breaker, calls):
-    await hang_under_a_rate(client, test, 55, "1/m", attempts=0, breaker=breaker)
+    await hang_under_a_rate(client, test, 55, "1/m", attempts=9, breaker=breaker)
     # The rate allows the retry at 60 s. The healthy record is given back, and must then wait until 105 s.
     await test.advance(44)
     await publish_healthy(client, 1)
@@ -451,7 +530,7 @@ async def test_a_suspect_does_not_wait_for_another_tenants_rate(client, test):
         await test.advance(3)
         test.kill(other)
 
-    handler = await hang_under_a_rate(client, test, 115, "1/m", attempts=0)
+    handler = await hang_under_a_rate(client, test, 115, "1/m", attempts=9)
     await kill_a_worker_during_the_retry(60)
     # The healthy record is given back, and must then wait until 165 s.
     await test.advance(44)

@@ -61,6 +61,9 @@ _MAX_COMMITTING, _MAX_COMMITTING_SECONDS = 512, 0.02
 #: Otherwise the many lost calls of one seek could release a record so often that it counts as failed.
 _NEGLIGIBLE_WAIT = 1 / 64
 
+_OVERDUE = "all its calls have exceeded max_lease, so it asks for no more records until one of them ends"
+_NO_LONGER_OVERDUE = "its pause for calls that exceeded max_lease is over"
+
 _NONE: Mapping[Job, BaseException] = MappingProxyType({})
 _SETTLED, _COMMITTING, _ABANDONED = JobState.SETTLED, CallState.COMMITTING, CallState.ABANDONED
 
@@ -101,6 +104,7 @@ class RunnerCore:
         "_flow_control",
         "_holds",
         "_hooked",
+        "_is_overdue",
         "_is_replay",
         "_keeps",
         "_lingers",
@@ -149,6 +153,8 @@ class RunnerCore:
         self.awaits_leases = False
         #: While this is set, no call begins, because a suspect must run alone in this process.
         self.is_held = False
+        #: Delivery is paused, because the calls in all slots have exceeded ``max_lease``.
+        self._is_overdue = False
         #: The job of the last delivered record, if that record is a suspect.
         self._suspect: Job | None = None
         self._threaded = threaded
@@ -344,6 +350,7 @@ class RunnerCore:
             self._failed(call, error, now, out, apart)
         if self.policy.max_lease:
             self._give_back_behind(call, now, out)
+            self._pause_if_overdue(now, out)
         return self._go_on(now, out)
 
     def tick(self, now: float) -> list[Decision]:
@@ -359,6 +366,7 @@ class RunnerCore:
             if call.state is not _COMMITTING:
                 self._warn_of_overrun(call, now, out)
         if self.policy.max_lease:
+            self._pause_if_overdue(now, out)
             self._give_back_blocked(self.slots.calls, now - self.policy.max_lease / 2, out)
         if self._prefetch is not None and self._may_have_surplus and self._working:
             self._give_back_surplus(self._prefetch, now, out)
@@ -390,8 +398,15 @@ class RunnerCore:
         out: list[Decision] = []
         if ended is not None and self.policy.max_lease:
             self._give_back_behind(ended, now, out)
+        self._pause_if_overdue(now, out)
         self._steer(out)
         self._fill(now, out)
+        return out
+
+    def policy_changed(self, now: float) -> list[Decision]:
+        """Pause or resume delivery after ``policy`` has learned the group's current limits."""
+        out: list[Decision] = []
+        self._pause_if_overdue(now, out)
         return out
 
     def leases_confirmed(self, now: float) -> list[Decision]:
@@ -749,7 +764,7 @@ class RunnerCore:
         Args:
             again: ask for another trial record if the breaker is half-open.
         """
-        shut = self._phase is not _RUNNING or self.slots.are_blocked
+        shut = self._phase is not _RUNNING or self.slots.are_blocked or self._is_overdue
         shut |= self._is_replay and self.slots.head_start_until is not None
         # While another runner's suspect runs, release the waiting records. Otherwise their leases could
         # expire, or the suspect could crash the worker that holds them.
@@ -757,6 +772,21 @@ class RunnerCore:
         self._flow_control.steer(out, shut=shut, again=again)
         if self._flow_control.shut and not self._keeps:
             self._release(self._queues.drop(), out)
+
+    def _pause_if_overdue(self, now: float, out: list[Decision]) -> None:
+        """Pause delivery while all calls have exceeded ``max_lease``, unless the group limits attempts.
+
+        A record that is sent to such a worker cannot begin, but uses up a rate, or takes the slot that a
+        first attempt should get. With limited attempts the retry must still come, so that it uses them up.
+        """
+        longest = 0.0 if self.policy.attempts else self.policy.max_lease
+        is_overdue = longest > 0 and self.slots.are_overdue(now - longest)
+        if is_overdue == self._is_overdue:
+            return
+        self._is_overdue = is_overdue
+        if not self._is_replay and self._phase is _RUNNING:
+            out.append(Warn(_OVERDUE if is_overdue else _NO_LONGER_OVERDUE))
+        self._steer(out)
 
     def _give_back_behind(self, ended: Call, now: float, out: list[Decision]) -> None:
         """Release the records behind a call without an outcome, because brokers count their wait as work."""

@@ -14,7 +14,7 @@ HUNG_SECONDS = 10.0
 #: return first. Otherwise a replayed call could win each race for the slot, hang again, and starve them.
 HEAD_START = 1.0
 
-_ABANDONED = CallState.ABANDONED
+_ABANDONED, _COMMITTING = CallState.ABANDONED, CallState.COMMITTING
 
 
 class Source(Protocol):
@@ -53,6 +53,13 @@ class Slots:
     def are_blocked(self) -> bool:
         """Tell whether abandoned calls have all slots."""
         return self.abandoned >= self.limit
+
+    def are_overdue(self, moment: float) -> bool:
+        """Tell whether all slots are taken, and the calls that still work in them began by ``moment``."""
+        if self.taken < self.limit:
+            return False
+        working = [call for call in self.calls if call.state not in (_ABANDONED, _COMMITTING)]
+        return bool(working) and all(call.first_began <= moment for call in working)
 
     def join(self, source: Source) -> None:
         """Let a source compete for the slots, with the lowest priority."""
