@@ -88,10 +88,16 @@ def check_start(settings: Settings, store: Store) -> None:
 
 
 def _lacks_members(settings: Settings, known: Collection[str]) -> DataDirectoryError:
+    # Whoever asks to join expects a running cluster, which `recover` would split.
+    advice = (
+        "`--join` does not replace them for a broker that has founded its cluster. Set `members`, or the "
+        "option `--members`, as at this broker's first start"
+        if settings.join
+        else "check for a missing environment variable. To continue from this broker alone, use "
+        "`holdfast recover`"
+    )
     return _refused(
-        settings,
-        f"it belongs to a cluster of {_listed(known)}, and no `members` are set; check for a missing "
-        "environment variable. To continue from this broker alone, use `holdfast recover`",
+        settings, f"it belongs to a cluster of {_listed(known)}, and no `members` are set; {advice}"
     )
 
 

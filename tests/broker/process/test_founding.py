@@ -55,6 +55,17 @@ def test_a_lost_variable_makes_no_second_cluster() -> None:
         check_start(settings(), used(THREE))
 
 
+@pytest.mark.parametrize("option", ["join", "join_only"])
+def test_a_founder_that_asks_to_join_is_sent_back_to_its_cluster(option: str) -> None:
+    store = with_members(used(THREE), "n1", "n2", "n4")
+    with pytest.raises(
+        DataDirectoryError, match=r"Set `members`.* as at this broker's first start"
+    ) as refusal:
+        check_start(settings(**{option: True}), store)
+    assert "recover" not in str(refusal.value)
+    check_start(settings(THREE, **{option: True}), store)
+
+
 def test_first_release_data_of_a_cluster_does_not_start_without_members() -> None:
     store = MemoryStore()
     journal.set_term_and_vote(store.writer(), 4, "n2")
