@@ -226,15 +226,20 @@ class Engine:
         self.core.founding.ask(token)
         self._transport.wake()
 
-    def hand_over(self, node_id: str, timeout: float) -> None:
-        """Let another voter lead, if this node does, as soon as it has the whole log; from any thread.
+    def hand_over(self, node_id: str, timeout: float, *, urgent: bool = False) -> None:
+        """Let another voter lead, if this node does, as soon as it has applied the log; from any thread.
 
         Args:
             node_id: the successor, or an empty string for any voter.
             timeout: when to give up, in seconds.
+            urgent: wait only until the successor has stored the log.
         """
-        self.core.hand_over.ask(node_id, self._clock.monotonic() + timeout)
+        self.core.hand_over.ask(node_id, self._clock.monotonic() + timeout, urgent=urgent)
         self._transport.wake()
+
+    def hand_over_obstacle(self, node_id: str) -> str:
+        """Return why ``hand_over`` would have to wait now, or an empty text; from any thread."""
+        return self.core.hand_over.obstacle(node_id)
 
     def stand_still(self, work: Callable[[], None], seconds: float) -> None:
         """Run work that pauses the whole process, between two turns; from any thread.
@@ -404,7 +409,7 @@ class Engine:
         # The successor's catch-up, its candidacy and the vote may each take an election timeout.
         deadline = clock() + min(3 * self._settings.election_min, _HAND_OVER_LIMIT)
         core.hand_over.is_stopping = True
-        core.hand_over.ask("", deadline)
+        core.hand_over.ask("", deadline, urgent=True)
         while core.leader_id in (None, core.node_id) and core.hand_over.successors() and clock() < deadline:
             self.turn(_HAND_OVER_TURN)
 

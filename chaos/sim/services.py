@@ -65,9 +65,12 @@ class _Asked:
         self._node.touched = True
         self._engine.found(token, deadline)
 
-    def hand_over(self, node_id: str, timeout: float) -> None:
+    def hand_over(self, node_id: str, timeout: float, *, urgent: bool = False) -> None:
         self._node.touched = True
-        self._engine.hand_over(node_id, timeout)
+        self._engine.hand_over(node_id, timeout, urgent=urgent)
+
+    def hand_over_obstacle(self, node_id: str) -> str:
+        return self._engine.hand_over_obstacle(node_id)
 
     def configuration(self) -> Configuration:
         return self._engine.configuration()

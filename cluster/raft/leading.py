@@ -124,6 +124,7 @@ class Leading(RaftParts):
         roomy = [f for f in self.roster.voters if f.connected and not f.joining and not f.storage_low]
         if not self.storage_low or len(roomy) < self.roster.majority:
             return None
+        roomy.sort(key=self.hand_over.is_behind)
         return next((f.node_id for f in roomy if self.transfer_leadership(f.node_id)), None)
 
     def transfer_leadership(self, node_id: str | None = None) -> str | None:

@@ -111,4 +111,5 @@ class SlowDisk:
         core.rest_until, core.rest_s = now + REST_S, REST_S
         # A heartbeat tells the followers of the rest at once, in case this broker fails next.
         core.shipper.beat = core.needs_tick = True
-        core.hand_over.ask(successor.node_id, now + core.settings.election_max)
+        # The successor's lag was judged above, and a wait could waste the only attempt of ten minutes.
+        core.hand_over.ask(successor.node_id, now + core.settings.election_max, urgent=True)

@@ -76,8 +76,11 @@ class LocalEngine:
             _no_other_broker()
         self._answer(Completed(token, log_pb2.OpResult(), None, self._broker.index))
 
-    def hand_over(self, node_id: str, timeout: float) -> None:
+    def hand_over(self, node_id: str, timeout: float, *, urgent: bool = False) -> None:
         _no_other_broker()
+
+    def hand_over_obstacle(self, node_id: str) -> str:
+        return ""
 
     def rewind_clock(self) -> None:
         pass  # Virtual time never goes back, so the log's clock is never ahead.

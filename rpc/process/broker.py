@@ -223,7 +223,7 @@ class Broker:
 
     def _step_down(self) -> None:
         if self.bridge.progress.role is Role.LEADER:
-            self.engine.hand_over("", INTERVAL_S)
+            self.engine.hand_over("", INTERVAL_S, urgent=True)
 
     async def wait_ready(self, timeout: float = 10.0) -> None:
         """Return when a leader is known, so that calls succeed.

@@ -4,14 +4,16 @@ import asyncio
 
 import pytest
 
+from holdfast import GroupDefinition
 from holdfast.chaos.sim.services import address_of
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import rpc_failure
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import FailedPreconditionError
+from holdfast.errors import DeadlineExceededError, FailedPreconditionError, NoLeaderError
 from holdfast.v1.cluster_pb2 import ChangeClusterResponse
 from holdfast.v1.methods import Cluster
 from tests.support.sim_stage import OPTIONS, Stage
+from tests.support.slow_followers import apply_slowly, hold_back_applying
 
 
 def test_a_transfer_does_not_end_when_another_broker_wins(monkeypatch):
@@ -113,47 +115,108 @@ def test_each_of_many_calls_changes_the_leader_once(stage):
     stage.run(main(), process)
 
 
-UNAPPLIED_LOG = pytest.mark.xfail(
-    reason="the leader knows what a successor has stored, but not what it has applied",
-    raises=AssertionError,
-    strict=True,
-)
+async def publish_until(bus, task):
+    """Publish 20 records a second until a task ends, and return the longest time that a publish took."""
+    loop, longest = asyncio.get_running_loop(), 0.0
+    while not task.done():
+        began = loop.time()
+        await bus.publish("orders", b"next")
+        longest = max(longest, loop.time() - began)
+        await asyncio.sleep(0.05)
+    return longest
 
 
-@pytest.mark.parametrize("has_applied", [True, pytest.param(False, marks=UNAPPLIED_LOG)])
-def test_publishes_hardly_wait_for_a_successor_that_was_behind(stage, monkeypatch, has_applied):
-    sim, process = stage.sim, stage.program()
-    successor = sim.followers()[0]
-
-    def start_with_slow_applies():
-        machine = sim.start(successor.node_id).engine.core.machine
-        apply = machine.apply
-
-        def apply_slowly(*arguments):
-            successor.clock.lag += 0.02
-            return apply(*arguments)
-
-        monkeypatch.setattr(machine, "apply", apply_slowly)
+def play(stage, story):
+    process = stage.program()
 
     async def main():
         async with process.client(OPTIONS) as bus:
             await bus.create_topic("orders")
-            sim.crash(successor.node_id)
-            for _ in range(200):
-                await bus.publish("orders", b"missed")
-            start_with_slow_applies()
-            committed = sim.leader().engine.status().commit_index
-            while has_applied and successor.engine.status().applied_index < committed:
-                await asyncio.sleep(0.1)
-            transfer = asyncio.create_task(bus.transfer_leadership(successor.node_id, timeout=30))
-            while sim.leader() is not successor:
-                await asyncio.sleep(0.01)
-            began = sim.world.now
-            await bus.publish("orders", b"next")
-            waited = sim.world.now - began
-            # A failed assertion would count as the known failure.
-            if await transfer != successor.node_id:
-                pytest.fail("the transfer names another leader")
-            return waited
+            return await story(bus)
 
-    assert stage.run(main(), process, 60.0) < 0.5
+    return stage.run(main(), process, 120.0)
+
+
+def test_publishes_hardly_wait_for_a_successor_that_was_behind(stage):
+    sim, successor = stage.sim, stage.sim.followers()[0]
+
+    async def story(bus):
+        sim.crash(successor.node_id)
+        for _ in range(200):
+            await bus.publish("orders", b"missed")
+        stage.start(successor.node_id)
+        apply_slowly(successor, 0.02)
+        transfer = asyncio.create_task(bus.transfer_leadership(successor.node_id, timeout=30))
+        assert await publish_until(bus, transfer) < 0.5
+        assert await transfer == successor.node_id
+        began = sim.world.now
+        await bus.publish("orders", b"first")
+        assert sim.world.now - began < 0.5
+
+    play(stage, story)
+
+
+def test_a_successor_that_never_catches_up_is_named_and_delays_nobody(stage):
+    leader, successor = stage.sim.leader(), stage.sim.followers()[0]
+
+    async def story(bus):
+        await bus.create_group("billing", GroupDefinition(topics="orders"))
+        hold_back_applying(successor)
+        await bus.publish("orders", b"first")
+        await asyncio.sleep(1)
+        transfer = asyncio.create_task(bus.transfer_leadership(successor.node_id, timeout=5))
+        await asyncio.sleep(1)
+        assert await bus.receive("billing", timeout=1)
+        assert await publish_until(bus, transfer) < 0.1
+        with pytest.raises(DeadlineExceededError, match=f"{successor.node_id} has not applied its log"):
+            await transfer
+        assert stage.sim.leader() is leader
+        assert await bus.transfer_leadership() not in (leader.node_id, successor.node_id)
+
+    play(stage, story)
+
+
+def test_the_removal_of_a_leader_names_the_followers_that_are_behind(stage):
+    leader, (first, second) = stage.sim.leader(), stage.sim.followers()
+
+    async def story(bus):
+        hold_back_applying(first)
+        resume = hold_back_applying(second)
+        await bus.publish("orders", b"first")
+        await asyncio.sleep(1)
+        with pytest.raises(NoLeaderError, match=f"lead first, but {first.node_id} has not applied its log"):
+            await bus.remove_broker(leader.node_id)
+        resume()
+        await bus.remove_broker(leader.node_id)
+        assert stage.sim.leader() is second
+
+    play(stage, story)
+
+
+@pytest.mark.parametrize(("timeout", "seconds"), [(1, 0.75), (30, 28), (45, 43)])
+def test_a_successor_that_is_down_is_named_shortly_before_the_timeout_ends(stage, timeout, seconds):
+    sim, down = stage.sim, stage.sim.followers()[0].node_id
+
+    async def story(bus):
+        sim.crash(down)
+        await asyncio.sleep(1)
+        began = sim.world.now
+        with pytest.raises(DeadlineExceededError, match=f"{down} is down or cannot be reached"):
+            await bus.transfer_leadership(down, timeout=timeout)
+        assert sim.world.now - began == pytest.approx(seconds, abs=0.15)
+
+    play(stage, story)
+
+
+def test_a_transfer_waits_for_a_successor_that_returns_late(stage):
+    sim, down = stage.sim, stage.sim.followers()[0].node_id
+
+    async def story(bus):
+        sim.crash(down)
+        await asyncio.sleep(1)
+        transfer = asyncio.create_task(bus.transfer_leadership(down, timeout=30))
+        await asyncio.sleep(25)
+        stage.start(down)
+        assert await transfer == down
+
+    play(stage, story)

@@ -4,6 +4,8 @@ import pytest
 
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.common.feature_levels import APPLIED_REPORTS
+from tests.support.slow_followers import hold_back_applying
 
 from .members_kit import born
 
@@ -148,3 +150,64 @@ def test_a_failed_transfer_does_not_delay_the_next_one_to_another_voter():
     cluster.run_for(EngineSettings().election_min + 0.15)
     leader.engine.hand_over("", 0.1)
     assert cluster.run_until(lambda: cluster.leader() not in (None, leader), 5.0)
+
+
+def test_a_leader_appends_and_warns_once_while_its_successor_has_not_applied_the_log(caplog):
+    cluster, leader = busy()
+    successor = cluster.followers()[0]
+    resume = hold_back_applying(successor)
+    publish_for(cluster, leader, 1.0)
+    leader.engine.hand_over(successor.node_id, 30.0)
+    assert cluster.publish(b"at once", leader.node_id, timeout=0.1).ok
+    cluster.run_for(25)
+    assert cluster.leader() is leader
+    assert caplog.text.count(f"waits to hand over: {successor.node_id} has not applied its log") == 1
+    resume()
+    assert cluster.run_until(lambda: cluster.leader() is successor, 2.0)
+
+
+def test_a_successor_that_keeps_up_with_a_steady_load_on_a_slow_disk_takes_over():
+    cluster, leader = busy()
+    for node in cluster.nodes.values():
+        node.store.fsync = (0.1, 0.1)
+    publish_for(cluster, leader, 2.0)
+    successor = cluster.followers()[0]
+    leader.engine.hand_over(successor.node_id, 5.0)
+    publish_for(cluster, leader, 1.5)
+    assert cluster.leader() is successor
+
+
+def test_a_follower_that_is_too_old_to_report_its_applied_index_takes_over():
+    cluster = born(3, settings=EngineSettings(max_level=APPLIED_REPORTS.level - 1))
+
+    def omit_the_index(_, __, frame):
+        if frame.HasField("append_reply"):
+            frame.append_reply.applied_index = 0
+        return frame
+
+    cluster.network.taps.append(omit_the_index)
+    cluster.run_for(1.0)
+    successor = cluster.followers()[0]
+    cluster.leader().engine.hand_over(successor.node_id, 5.0)
+    assert cluster.run_until(lambda: cluster.leader() is successor, 0.3)
+
+
+@pytest.mark.parametrize("behind", [(0,), (1,), (0, 1)])
+@pytest.mark.parametrize("cause", ["stop", "full disk", "watchdog"])
+def test_a_leader_that_must_leave_prefers_an_applied_log_but_waits_for_none(cause, behind, monkeypatch):
+    cluster, leader = busy()
+    followers = cluster.followers()
+    lagging = [followers[at] for at in behind]
+    for follower in lagging:
+        hold_back_applying(follower)
+    publish_for(cluster, leader, 1.0)
+    began = cluster.world.now
+    if cause == "stop":
+        stop(cluster, leader, monkeypatch)
+    elif cause == "full disk":
+        leader.store.disk_free = 0
+    else:
+        leader.engine.hand_over("", 1.0, urgent=True)
+    assert cluster.run_until(lambda: cluster.leader() in followers, 1.0)
+    assert cluster.world.now - began < 1.0
+    assert cluster.leader() not in lagging or lagging == followers

@@ -232,3 +232,17 @@ def test_an_operators_transfer_is_not_replaced():
     leader.engine.hand_over("absent", 30.0)
     assert_stays(cluster)
     assert_moves(cluster)
+
+
+def test_a_slow_leader_does_not_wait_for_a_successor_that_applies_a_second_late():
+    cluster, _ = limping()
+    for follower in cluster.followers():
+        applied_at = {0: 0.0}
+
+        def delay(ack, applied_at=applied_at):
+            now = cluster.world.now
+            applied_at.setdefault(ack.applied_index, now)
+            ack.applied_index = max(index for index, at in applied_at.items() if at < now - 1)
+
+        alter_acks(cluster, follower, delay)
+    assert_moves(cluster)

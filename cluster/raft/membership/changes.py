@@ -145,8 +145,10 @@ class Changes:
                 self._check_majority(new)
                 # A leader always counts its own vote, so it cannot remove itself. Hand over first.
                 self._hand_over.ask("", asked.deadline)
+                obstacle = self._hand_over.obstacle()
                 raise NoLeaderError(
                     f"{core.node_id} is the leader and is being removed: another broker has to lead first"
+                    + (f", but {obstacle}" if obstacle else "")
                 )
             index = self.append(new)
         except HoldfastError as error:

@@ -94,7 +94,8 @@ def leave_former_site(core: RaftState, hand_over: HandOver, old: Configuration) 
     if core.node_id in leaving:
         if successors := [peer for peer in hand_over.successors() if peer.node_id not in leaving]:
             deadline = core.clock.monotonic() + core.settings.election_max
-            hand_over.ask(max(successors, key=core.match_index).node_id, deadline)
+            best = max(successors, key=lambda peer: (not hand_over.is_behind(peer), core.match_index(peer)))
+            hand_over.ask(best.node_id, deadline)
         return None
     # Take the vote from absent and stalled voters first, so that the remaining voters keep a majority.
     peers = [core.followers[node_id] for node_id in leaving]

@@ -1985,6 +1985,8 @@ class BlockingCalls:
         Raises:
             UnknownBrokerError: the broker is not in the cluster.
             FailedPreconditionError: the broker does not vote yet, or has diverged.
+            DeadlineExceededError: the broker stayed down, or has not applied its log in time. The message
+                names the cause.
         """
         return self._inner.run(self._client.transfer_leadership(node_id, timeout=timeout))
 

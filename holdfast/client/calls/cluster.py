@@ -156,6 +156,8 @@ class ClusterCalls(Calls):
         Raises:
             UnknownBrokerError: the broker is not in the cluster.
             FailedPreconditionError: the broker does not vote yet, or has diverged.
+            DeadlineExceededError: the broker stayed down, or has not applied its log in time. The message
+                names the cause.
         """
         request = cluster_pb2.TransferLeadershipRequest(node_id=node_id)
         if not node_id:

@@ -6,7 +6,13 @@ import random
 from collections.abc import Callable
 
 from holdfast.common.backoff import doubled
-from holdfast.errors import HoldfastError, OverloadedError, StorageFullError, UnavailableError
+from holdfast.errors import (
+    DeadlineExceededError,
+    HoldfastError,
+    OverloadedError,
+    StorageFullError,
+    UnavailableError,
+)
 
 #: A broker's requested wait is capped at this many seconds, in case the broker asks for far too much.
 _LONGEST_HINT = 30.0
@@ -16,7 +22,8 @@ class Backoff:
     """Produces jittered delays in seconds that double from ``first`` up to ``longest``.
 
     The first retries come quickly, because an election usually ends within half a second. An overloaded or
-    full broker is not called again before the time that it names.
+    full broker is not called again before the time that it names, and neither is a broker that has given up
+    shortly before the call's deadline.
 
     Args:
         budget: charges a retry to the client's budget, and returns the seconds to wait for it.
@@ -54,7 +61,7 @@ class Backoff:
         """Return the next delay."""
         hint_ms = error.retry_after_ms if error is not None and error.retriable else 0
         spread = self._jitter() / 2
-        if isinstance(error, OverloadedError | StorageFullError):
+        if isinstance(error, OverloadedError | StorageFullError | DeadlineExceededError):
             delay = max(self._next * (0.5 + spread), longest_wait(hint_ms) * (1 + spread))
         else:
             # Any other error's hint only estimates the length of an election, so a shorter delay is allowed.

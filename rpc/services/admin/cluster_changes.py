@@ -51,6 +51,10 @@ _FOUNDING_S = 3.0
 _CATCH_UP_S = 3.0
 #: To become a voter, a standby must confirm a new entry within an election timeout. It gets this many tries.
 _PROBES = 3
+#: A blocked transfer names its cause this many seconds before the caller's deadline, but no earlier than this
+#: share of the timeout before it. At the deadline itself, the caller would see only its own timeout.
+_NOTICE_S = 2.0
+_NOTICE_SHARE = 0.25
 #: A change polls for its condition at this interval.
 _LOOK_S = 0.05
 
@@ -172,7 +176,7 @@ class MembershipService(Service):
         Raises:
             UnknownBrokerError: it is no member.
             FailedPreconditionError: it does not vote or has diverged, or the leader has aborted the transfer.
-            DeadlineExceededError: it has not taken over in time.
+            DeadlineExceededError: it has not taken over in time; says what blocks it.
             NoLeaderError: another broker has won. Clients repeat the call at that broker.
         """
         own = self._topology.node_id
@@ -201,10 +205,29 @@ class MembershipService(Service):
             leader = self._bridge.progress.leader_id
             return leader is not None and leader != own
 
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout
+
+        def patience() -> float:
+            left = deadline - loop.time()
+            return left - min(_NOTICE_S, left * _NOTICE_SHARE)
+
+        def too_late() -> DeadlineExceededError:
+            obstacle = self._engine.hand_over_obstacle(wanted)
+            # With this delay, a client retries only if its own timeout is longer than that of this attempt.
+            return DeadlineExceededError(
+                f"{wanted or 'another broker'} has not taken over in time"
+                + (f": {obstacle}" if obstacle else ""),
+                retry_after_ms=max(0, round((deadline - loop.time()) * 1000)),
+            )
+
+        # Wait before the transfer begins, because `Receive` gets no records during a transfer.
+        if not await self._comes_about(lambda: not self._engine.hand_over_obstacle(wanted), patience()):
+            raise too_late()
         async with self._node.groups.transferring():
-            self._engine.hand_over(wanted, timeout)
-            if not await self._comes_about(taken, timeout):
-                raise DeadlineExceededError(f"{wanted or 'another broker'} has not taken over in time")
+            self._engine.hand_over(wanted, patience())
+            if not await self._comes_about(taken, patience()):
+                raise too_late()
         winner = self._bridge.progress.leader_id or ""
         if wanted not in ("", winner):
             raise NoLeaderError(
