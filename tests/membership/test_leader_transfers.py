@@ -220,3 +220,27 @@ def test_a_transfer_waits_for_a_successor_that_returns_late(stage):
         assert await transfer == down
 
     play(stage, story)
+
+
+def test_a_candidate_that_reaches_no_voter_causes_no_warning_of_old_snapshots(stage, caplog):
+    sim, successor = stage.sim, stage.sim.followers()[0]
+    term, late = sim.leader().engine.core.term, stage.program("late")
+
+    def mute_the_candidate(sender, _, frame):
+        return None if sender == successor.node_id and successor.engine.core.term > term else frame
+
+    async def story(bus):
+        sim.network.taps.append(mute_the_candidate)
+        with pytest.raises(FailedPreconditionError, match="has aborted the transfer"):
+            await bus.transfer_leadership(successor.node_id)
+
+    async def publish():
+        async with late.client(OPTIONS, endpoints=[address_of(successor.node_id)]) as bus:
+            await bus.publish("orders", b"next")
+
+    play(stage, story)
+    assert successor.engine.core.term > term == sim.leader().engine.core.term
+    began = sim.world.now
+    stage.run(publish(), late)
+    assert "old snapshots" not in caplog.text
+    assert sim.world.now - began < 2

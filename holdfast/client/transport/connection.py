@@ -181,7 +181,7 @@ class Connection:
 
     @property
     def term(self) -> int:
-        """Return the term of the newest leader or election that the client has heard of."""
+        """Return the term of the newest leader that the client has heard of."""
         return self._term.number
 
     @property

@@ -14,8 +14,9 @@ _OUTLIVED_AFTER = 3.0
 
 
 class KnownTerm:
-    """Holds the highest term that a broker has reported, until a leader of a lower term outlives it.
+    """Holds the highest term that is known to have a leader, until a leader of a lower term outlives it.
 
+    A term without a leader deposes nobody: its candidate may never reach the voters.
     Terms go back when disks go back to snapshots. A wrong guess costs only a retry, because brokers decide
     who leads.
     """
@@ -24,20 +25,14 @@ class KnownTerm:
         self.number = 0
         #: The id of the newest leader that a broker has named.
         self.leader_id = ""
-        #: The last term that the client gave up for a lower term. It is remembered so that the client does
-        #: not adopt it again from a broker that kept its disk and still reports that term, without a leader.
-        self._outlived = 0
         self._doubted_since: float | None = None
 
     def learn(self, status: ClusterStatus, now: float) -> bool:
         """Take a broker's status into account, and tell whether the term has changed."""
-        if status.term >= self.number:
-            if not status.leader_id and status.term <= max(self.number, self._outlived):
-                return False
-        elif not status.leader_id or not self._is_outlived(status, now):
+        if not status.leader_id or (status.term < self.number and not self._is_outlived(status, now)):
             return False
         before, self.number, self._doubted_since = self.number, status.term, None
-        self.leader_id = status.leader_id or self.leader_id
+        self.leader_id = status.leader_id
         return before != self.number
 
     def _is_outlived(self, status: ClusterStatus, now: float) -> bool:
@@ -45,7 +40,6 @@ class KnownTerm:
             self._doubted_since = now
         if now - self._doubted_since < _OUTLIVED_AFTER:
             return False
-        self._outlived = self.number
         logger.warning(
             "%s leads in term %d, although a broker has reported term %d. If brokers were started on old "
             "snapshots of their disks, records that were acknowledged before may be missing",
