@@ -174,14 +174,7 @@ async def test_a_healthy_record_gets_a_turn_while_an_endless_retry_hangs_in_each
     assert await violations(text) == []
 
 
-KNOWN_WAIT = pytest.mark.xfail(
-    reason="a batch waits for records that tenant_concurrency holds back", raises=AssertionError, strict=True
-)
-
-
-@pytest.mark.parametrize(
-    "wait", ["", pytest.param("max_wait=2", marks=KNOWN_WAIT)], ids=["without max_wait", "with max_wait"]
-)
+@pytest.mark.parametrize("wait", ["", "max_wait=2"], ids=["without max_wait", "with max_wait"])
 async def test_a_backlog_drains_in_time_although_its_tenant_may_not_fill_a_batch(wait):
     text = f"1 ordering=none batch=4 {wait} fair_by=tenant tenant_concurrency=1 keeps=cancelling"
     assert await violations(text) == []

@@ -10,6 +10,7 @@ from holdfast.cluster.commands import encode_entry, encode_op
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.delivery.fetching.catch_up import CatchUp
 from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.fetching.retry_turns import RetryTurns
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
 from holdfast.cluster.delivery.group.store.retry_loader import LoadedFlow
@@ -240,6 +241,8 @@ class OneGroup:
         self.definition = definition
         self.settings = DeliverySettings(credit_linger=0.0)
         self.catch_up = CatchUp(1 << 62)
+        self.retry_turns = RetryTurns()
+        self.members = 1
         self.search = SuspectSearch()
         self.skips = SimpleNamespace(judges=lambda flow, state: False)
         self.flows: dict[int, Flow] = {}

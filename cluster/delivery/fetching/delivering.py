@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from holdfast.cluster.delivery.fetching.catch_up import CatchUp
+from holdfast.cluster.delivery.fetching.retry_turns import RetryTurns
 from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import FlowEvent
@@ -53,6 +54,11 @@ class Delivering(Protocol):
         ...
 
     @property
+    def retry_turns(self) -> RetryTurns:
+        """Return the turns that the topics take with their retries."""
+        ...
+
+    @property
     def definition(self) -> Definition: ...
 
     @property
@@ -61,6 +67,11 @@ class Delivering(Protocol):
     @property
     def skips(self) -> Skips:
         """Return the object that settles the records that are not to be delivered."""
+        ...
+
+    @property
+    def members(self) -> int:
+        """Return the number of connected members."""
         ...
 
     @property

@@ -57,7 +57,7 @@ class Fetched:
     spent: list[tuple[Flow, Range]] = field(default_factory=list)
     #: The scan stopped because the time budget for evaluating filters was used up.
     needs_budget: bool = False
-    #: More records are queued for a key that is in this delivery.
+    #: A batch must begin at once, for example because further records wait for this delivery's outcomes.
     has_backlog: bool = False
     is_suspect: bool = False
     #: These replayed records were sent for free slots, and must not wait behind live records.

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from holdfast.cluster.delivery.fetching.delivering import Delivering
 from holdfast.cluster.delivery.fetching.fetched import Fetched
+from holdfast.cluster.delivery.fetching.full_batches import cannot_fill
 from holdfast.cluster.delivery.partition.leases import Holder
 
 
@@ -44,6 +45,7 @@ class Handout:
             # retry would take the free slot, and might hang again.
             fetched.has_backlog |= holder.share.has_paused
             holder.share.has_paused = False
+            fetched.has_backlog = fetched.has_backlog or cannot_fill(self.group, holder, fetched)
             holder.handouts.note(fetched.lease, self.now)
             if longest := self.group.definition.max_lease_ms:
                 holder.note_lease(fetched.lease, self.now, longest / 1_000, self.group.owned_partitions)

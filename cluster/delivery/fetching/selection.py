@@ -180,12 +180,13 @@ class Selection:
                 self._draft.reserve(fetch.flow, fetch.flow.pick_failed(fetch, -negated))
 
     def _lease_retries(self, flows: Sequence[Flow], most: int, rivals: Sequence[Flow]) -> None:
-        """Lease due retries, from the flows that have waited longest. For ``rivals``, see ``FairFlow``."""
+        """Lease due retries, from the flows whose turn it is. For ``rivals``, see ``FairFlow``."""
         draft, holder = self._draft, self._holder
         enough = holder.in_flight + min(most, draft.allowance)
-        dues = {flow: flow.retry_due_us(self._stamp_us) for flow in flows if most > 0}
-        for flow in sorted(dues, key=dues.__getitem__):
-            if holder.in_flight >= enough or dues[flow] > self._stamp_us:
+        stamp_us, turns, served = self._stamp_us, self._group.retry_turns, list[Flow]()
+        dues = {flow: due for flow in flows if most > 0 and (due := flow.retry_due_us(stamp_us)) <= stamp_us}
+        for flow in turns.in_order(dues):
+            if (before := holder.in_flight) >= enough:
                 break
             try:
                 fetch = open_fetch(draft, flow)
@@ -197,6 +198,9 @@ class Selection:
             except DamagedRowError:
                 if draft.is_empty:
                     raise
+            if holder.in_flight > before:
+                served.append(flow)
+        turns.note(served, dues)
 
     def _lease_retry(self, fetch: FlowFetch, rivals: Sequence[Flow]) -> bool:
         """Lease a flow's next retry, and tell whether it had one."""

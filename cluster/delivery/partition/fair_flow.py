@@ -80,6 +80,11 @@ class FairFlow(KeyedFlow):
         return 0 if self.tenants.full else self.window_room
 
     @property
+    def awaits_outcomes(self) -> bool:
+        """Tell whether the cursor has stopped, and no record that it has passed is left to deliver."""
+        return super().awaits_outcomes and next(self.tenants.waiting, None) is None
+
+    @property
     def reads_on(self) -> bool:
         """Tell whether the cursor can read further, and so may find new tenants."""
         return not self.at_end and self.room > 0 and not self.unknown_keys

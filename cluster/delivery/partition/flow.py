@@ -62,6 +62,11 @@ class Flow(FlowRows):
         """Lease all of the batch at the cursor, or return False. The flow must be simply waiting."""
 
     @property
+    def awaits_outcomes(self) -> bool:
+        """Tell whether the flow can deliver no new record until some of its records are settled."""
+        return not self.room
+
+    @property
     def hides_suspects(self) -> bool:
         """Tell whether a suspect may lie ahead of the cursor, as it can under a new leader."""
         return self.cursor < self.retrying.top

@@ -7,7 +7,7 @@ Tenants take turns, a record each (round robin). A tenant that is at its limit i
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.offset_queue import OffsetQueue
@@ -67,6 +67,11 @@ class TenantQueues:
     def full(self) -> bool:
         """Tell whether the limit on queued tenants is reached."""
         return len(self.known) >= MOST_TENANTS
+
+    @property
+    def waiting(self) -> Iterator[int]:
+        """Yield the tenants that have records queued."""
+        return (number for number, it in self.known.items() if it)
 
     def add_fresh(self, tenant: int, first: int, end: int) -> bool:
         """Add records that the cursor came to; False: there are too many tenants."""

@@ -40,7 +40,7 @@ class Delivery:
         self.issuer = issuer
         self.number = number
         self.sent_us = sent_us
-        #: The broker holds back a key's records until this delivery is settled, so a batch should not wait.
+        #: The broker holds back further records until this delivery is settled, so a batch should not wait.
         self.has_backlog = False
         #: This delivery has one record, which may have crashed earlier members.
         self.is_suspect = False

@@ -8,6 +8,7 @@ from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.fetching.catch_up import CatchUp
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.handout import Handout
+from holdfast.cluster.delivery.fetching.retry_turns import RetryTurns
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.fetching.short_way import tail_delivery
 from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
@@ -42,6 +43,7 @@ class Sending:
     Attributes:
         search: tracks the suspects; the scheduler updates it.
         catch_up: paces the cursors after a load; the scheduler updates it.
+        retry_turns: orders the topics' due retries; the scheduler updates it.
         limits: holds the deliveries to the limits of the group and of its replay.
         skipping: settles the records that are not to be sent.
         spreading: limits a handler's prefetch while another handler has a free place.
@@ -54,6 +56,7 @@ class Sending:
     ) -> None:
         self.search = SuspectSearch()
         self.catch_up = CatchUp(state.context.settings.retries_per_step)
+        self.retry_turns = RetryTurns()
         self._state = state
         self._settling = settling
         self._progress = progress
@@ -121,6 +124,10 @@ class Sending:
     @property
     def skips(self) -> Skipping:
         return self.skipping
+
+    @property
+    def members(self) -> int:
+        return len(self._by_holder)
 
     @property
     def owned_partitions(self) -> int:
