@@ -149,8 +149,8 @@ async def test_a_fixed_mix_keeps_the_promises(text):
     assert await violations(text) == []
 
 
-#: Under this rate, the leader sends a retry 70 s after a hanging call began, if the call still runs.
-#: A call of 70 s therefore ends just as that retry arrives.
+#: Under this rate, the leader would send a retry 70 s after a hanging call began, unless the worker pauses.
+#: A call of 70 s would therefore end just as that retry arrives.
 HANGS_UNDER_A_RATE = (
     "16 ordering=key concurrency=1 max_lease=30 fair_by=key rate_limit=15/m hangs ignores_cancel=hangs"
 )
