@@ -91,6 +91,8 @@ FOUND = {
     "a shutdown outlasts its grace": "7120160001 semantics=at_most_once prefetch=120 on_replay=run deploy",
     "other partitions take a tenant's rate": "7120380078 ordering=none concurrency=2 payload retry=endless "
     "fair_by=tenant tenant_rate=10/m on_replay=run keyless fails parked undecodable start_replay",
+    "another topic takes a tenant's rate": "998500 topics ordering=none concurrency=4 retry=endless fails "
+    "flaky parked fair_by=tenant tenant_rate=10/m postponed",
     "a hanging call hides a backlog": "9695653350006 dead_letter max_lease=30 rate_limit=15/m "
     "on_replay=function replay.rate=0.125 hangs rejected start_replay resume_replay put_group "
     "seek_group=back discard_dead_letters",

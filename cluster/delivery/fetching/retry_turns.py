@@ -6,9 +6,10 @@ because the newsletters' topic has had the last turn.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from holdfast.cluster.delivery.log.keys import PartitionKey
+from holdfast.cluster.delivery.partition.fetch import Pick
 from holdfast.cluster.delivery.partition.flow import Flow
 
 #: A group remembers at most this many topics, and as many overtaken retries. Forgetting one costs a turn.
@@ -37,17 +38,18 @@ class RetryTurns:
             flows.insert(0, oldest)
         return flows
 
-    def note(self, served: list[Flow], dues: Mapping[Flow, int]) -> None:
-        """End the turns of the flows whose retries were leased."""
+    def note(self, served: Mapping[Flow, Sequence[Pick]], dues: Mapping[Flow, int]) -> None:
+        """End the turns of flows, given the retries that they have leased, in the order of their turns."""
         if not served:
             return
         for remembered in (self._last_turns, self._overtaken):
             if len(remembered) >= _MOST_REMEMBERED:
                 remembered.clear()
         oldest = min(dues, key=dues.__getitem__)
-        if served[0].key[0] != oldest.key[0]:
+        if next(iter(served)).key[0] != oldest.key[0]:
             self._overtaken.add((oldest.key, dues[oldest]))
-        for flow in served:
+        for flow, picks in served.items():
             self._turn += 1
             self._last_turns[flow.key[0]] = self._turn
-            self._overtaken.discard((flow.key, dues[flow]))
+            # The flow may have served other tenants only, and then the overtaken retry keeps its right.
+            self._overtaken.difference_update((flow.key, flow.due_us(offset)) for offset, _ in picks)

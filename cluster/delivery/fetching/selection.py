@@ -16,6 +16,7 @@ from holdfast.cluster.delivery.fetching.draft import Draft
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.flow_fetch import FlowFetch, open_fetch
 from holdfast.cluster.delivery.fetching.suspects import Suspect
+from holdfast.cluster.delivery.partition.fetch import Pick
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.flow_events import Cold, Exhausted, PauseChanged
 from holdfast.storage import partitions
@@ -183,7 +184,7 @@ class Selection:
         """Lease due retries, from the flows whose turn it is. For ``rivals``, see ``FairFlow``."""
         draft, holder = self._draft, self._holder
         enough = holder.in_flight + min(most, draft.allowance)
-        stamp_us, turns, served = self._stamp_us, self._group.retry_turns, list[Flow]()
+        stamp_us, turns, served = self._stamp_us, self._group.retry_turns, dict[Flow, list[Pick]]()
         dues = {flow: due for flow in flows if most > 0 and (due := flow.retry_due_us(stamp_us)) <= stamp_us}
         for flow in turns.in_order(dues):
             if (before := holder.in_flight) >= enough:
@@ -199,7 +200,7 @@ class Selection:
                 if draft.is_empty:
                     raise
             if holder.in_flight > before:
-                served.append(flow)
+                served[flow] = draft.retries[flow]
         turns.note(served, dues)
 
     def _lease_retry(self, fetch: FlowFetch, rivals: Sequence[Flow]) -> bool:
