@@ -96,6 +96,12 @@ class SuspectSearch:
                 self._held.setdefault(holder, kept).add(it, sent_us)
         return holder in self._held
 
+    def remove(self, holder: Holder) -> None:
+        """Forget a member that has gone. Its reservation would keep the group from the short way."""
+        self.review(holder)
+        if self.aside is holder:
+            self.aside = None
+
     def next_of(self, flow: Flow, holder: Holder, stamp_us: int, least: int) -> Suspect | None:
         """Return a flow's next suspect that has at least this width."""
         due = flow.due_suspects(holder, stamp_us)

@@ -84,7 +84,7 @@ class Sending:
         """Stop sending to a stream; its unsent at-most-once deliveries are lost."""
         session.holder.gone = True
         self._release_unwritten(session)
-        self.search.review(session.holder)
+        self.search.remove(session.holder)
         self._by_holder.pop(session.holder, None)
         self._notifications.without_turns.pop(session, None)
         self.yielding.wake()
