@@ -61,9 +61,17 @@ class RetryRow(msgspec.Struct, frozen=True):
     width: int = 0
     is_postponed: bool = False  # The member asked for a wait, as ``RetryLater`` does.
 
+    @property
+    def last_error(self) -> tuple[int, str] | None:
+        return self.errors[-1] if self.errors else None
+
 
 class RetryHead(msgspec.Struct, frozen=True, gc=False):
-    """Holds the numbers of a ``RetryRow`` without its texts, which take most of the time to decode."""
+    """Holds the numbers of a ``RetryRow`` without its texts, which take most of the time to decode.
+
+    Attributes:
+        last_error: set only if the record has losses, because it then tells a crash from another failure.
+    """
 
     attempts: int
     losses: int
@@ -73,6 +81,7 @@ class RetryHead(msgspec.Struct, frozen=True, gc=False):
     queue_id: int = 0
     width: int = 0
     is_postponed: bool = False
+    last_error: tuple[int, str] | None = None
 
 
 def cut(error: str, max_bytes: int = MAX_ERROR_BYTES) -> str:
@@ -185,9 +194,12 @@ def _skim(value: bytes, wanted: bytes) -> RetryHead | RetryRow:
 def _decode_head(value: bytes) -> RetryHead:
     attempts, losses, code, due, first, queue_id, _ = _ROW.unpack_from(value)
     state = _STATES.get(code & ~_POSTPONED) or State(code & ~_POSTPONED)
-    # A width lies behind the texts, and only a suspect has one.
-    width = _decode(value).width if state is State.SUSPECT else 0
-    return RetryHead(attempts, losses, state, due, first, queue_id, width, code >= _POSTPONED)
+    if not losses and state is not State.SUSPECT:
+        return RetryHead(attempts, losses, state, due, first, queue_id, 0, code >= _POSTPONED)
+    row = _decode(value)  # A suspect's width lies behind the texts.
+    return RetryHead(
+        attempts, losses, state, due, first, queue_id, row.width, row.is_postponed, row.last_error
+    )
 
 
 def _decode(value: bytes) -> RetryRow:

@@ -20,7 +20,7 @@ from holdfast.chaos.checker.delivery_events import (
 )
 from holdfast.chaos.members import rules
 from holdfast.chaos.members.evidence import SLACK, Evidence, Letter, Look, NodeLag, client_life
-from holdfast.cluster.delivery.group.join.blame import NOT_CHARGED
+from holdfast.cluster.delivery.log.crash_backoff import NOT_CHARGED
 
 #: Seconds after a change of leader, or a broken stream, within which a member may lose its place over it.
 _UNSETTLED = 10.0

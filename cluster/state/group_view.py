@@ -80,6 +80,12 @@ def definition_of(row: GroupRow) -> Definition | None:
     return definition_in(stored(row))
 
 
+def effective_definition(reader: Reader, name: str) -> Definition:
+    """Return a group's definition, or the default one if the group was never defined, or does not exist."""
+    row = groups.read(reader, name)
+    return (None if row is None else definition_of(row)) or Definition()
+
+
 def definition_in(about: log_pb2.GroupRow) -> Definition | None:
     """Return the definition in a parsed row, or None if the group was never defined."""
     return _checked(about.definition.SerializeToString()) if about.HasField("definition") else None

@@ -191,7 +191,7 @@ def _attempts(history, ending):
         if most and item.kind not in ("parked", "postponed"):
             require(handlings[-1].attempt <= most, f"attempts: {item} got {handlings[-1].attempt}")
         for first, second in pairwise(handlings):
-            if item.kind == "fails" and mix.has("retry") and second.attempt > first.attempt:
+            if item.kind in ("fails", "kills") and mix.has("retry") and second.attempt > first.attempt:
                 is_due = second.began >= first.ended + BACKOFF - _MOMENT or item.is_moved
                 require(is_due or not is_proven, f"attempts: {item} was retried early")
 

@@ -207,13 +207,20 @@ async def test_pairs_of_choices_keep_the_promises(share, most_rounds):
             lambda self, in_flight, credits: credits,
             "1 ordering=key fails_slowly retry=endless",
         ),
-        (SuspectTurns, "rests", lambda self, now: False, "1 kills"),
+        (SuspectTurns, "rests", lambda self, now: False, "1 retry=endless kills"),
     ],
     ids=["retries", "suspects"],
 )
 async def test_the_check_finds_that_bad_records_always_go_first(monkeypatch, owner, method, bug, text):
     monkeypatch.setattr(owner, method, bug)
     assert "progress:" in str(await violations(text))
+
+
+async def test_the_check_finds_a_crash_that_waits_for_no_backoff(monkeypatch):
+    text = "1 retry=endless workers=2 kills"
+    assert await violations(text) == []
+    monkeypatch.setattr("holdfast.cluster.delivery.log.crash_backoff.backoff_ms", lambda *_: 0)
+    assert "was retried early" in str(await violations(text))
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,8 @@ class Group:
 
     def __init__(self, ordering=NONE, *, attempts=1, partitions=1, records=2, **fields):
         self.world = World({"t": partitions, "dead": 1})
-        retry = bus_pb2.RetryPolicy(max_attempts=attempts)
+        # The backoff of a charged crash is over when the next member starts.
+        retry = bus_pb2.RetryPolicy(max_attempts=attempts, initial_ms=100, max_ms=100)
         self.definition = definition(
             ordering=ordering, retry=retry, dead_letter_topic="dead", ack_timeout_ms=5_000, **fields
         )
@@ -189,7 +190,7 @@ def work(group, member):
         (NONE, 1, [64]),
         (NONE, 2, [16] * 4),
         (NONE, 3, [4] * 4 + [48]),
-        (NONE, 10, [1] * 4 + [60]),
+        (NONE, 8, [1] * 4 + [60]),
         (PARTITION, 2, [16] * 4),
         (PARTITION, 10, [1, 63]),
     ],
@@ -331,3 +332,14 @@ def test_a_handler_prefetches_few_lost_records(ordering, start, first):
         group.world.leader.credit(member.session, len(held))
         group.world.settle_down()
     assert len(member.handed) == 100
+
+
+def test_a_member_that_dies_with_a_suspect_does_not_stay_reserved():
+    """Otherwise the other members would never again get a record by the short way."""
+    group = Group(attempts=3, records=1)
+    members = [group.start() for _ in range(4)]
+    for _ in range(3):
+        members.remove(holder := next(it for it in members if it.handed))
+        group.lose(holder)
+    assert len(group.world.letters("dead")) == 1
+    assert group.world.group.sending.search.is_idle

@@ -31,7 +31,7 @@ class Worker:
         self.bus = TestBus()
         self.ended = {}
         self.crashes = 0
-        self.member = None
+        self.member = self.backoff = None
 
     async def run(self, kills=0, lives=(0.5, 0.9)):
         """Return the seconds that the last worker needs for all records."""
@@ -68,7 +68,8 @@ class Worker:
         async def one(record: Record) -> None:
             await many([record])
 
-        clock, retry = self.bus.clock, Retry(attempts=0 if self.killer is None else ATTEMPTS)
+        clock = self.bus.clock
+        retry = Retry(0 if self.killer is None else ATTEMPTS, initial=self.backoff, maximum=self.backoff)
         decorate = subscriber("t*", group="g", retry=retry, dead_letter="dead", **self.options)
         member = self.member = self.bus.include(decorate(many if "batch" in self.options else one))
 
@@ -97,11 +98,14 @@ KINDS = {
 }
 
 
+@pytest.mark.parametrize("backoff", [0, 100], ids=["default policy", "long backoff"])
 @pytest.mark.parametrize("options", KINDS.values(), ids=KINDS)
-async def test_kills_slow_a_healthy_worker_within_the_bounds(options):
+async def test_kills_slow_a_healthy_worker_within_the_bounds(options, backoff):
     """This is the worst case: all records are lost, and all could have ended in one call's time."""
-    for kills, bound in {1: 1, 2: 4, 10: 8}.items():
-        assert await Worker(rounds=1, seconds=(2, 2), **options).run(kills) < 2 * bound + 0.5, kills
+    for kills, bound in {1: 2 * 1, 2: 2 * 4, 10: 2 * 9 + backoff}.items():
+        worker = Worker(rounds=1, seconds=(2, 2), **options)
+        worker.backoff = backoff or None
+        assert await worker.run(kills) < bound + 0.5, kills
 
 
 @pytest.mark.parametrize("ordering", ["none", "key"])

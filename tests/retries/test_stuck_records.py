@@ -23,8 +23,8 @@ async def bus(client, test):
     return client
 
 
-async def define(bus, **options):
-    await bus.create_group("g", GroupDefinition(topics=["t"], retry=SLOWLY, dead_letter="dead", **options))
+async def define(bus, retry=SLOWLY, **options):
+    await bus.create_group("g", GroupDefinition(topics=["t"], retry=retry, dead_letter="dead", **options))
 
 
 async def check_outcome(bus, action):
@@ -51,7 +51,7 @@ async def test_one_time_callers_get_their_suspects_and_a_retry_clears_a_suspect(
 
 
 async def test_a_diagnosis_names_suspects_before_the_rate_limit(test, bus):
-    await define(bus, ordering="none", ack_timeout=5, rate_limit=4)
+    await define(bus, Retry(attempts=9), ordering="none", ack_timeout=5, rate_limit=4)
     await bus.publish_many("t", range(50))
     for _ in range(2):
         await bus.receive("g", 100)

@@ -104,7 +104,8 @@ def test_the_head_of_a_retry_row_has_its_numbers(row, width):
         retries.write(w, b"f", offset, row)
     ((offset, head),) = retries.scan_heads(w, b"f", 4)
     assert offset == 7
-    assert asdict(head).items() <= asdict(row).items()
+    assert asdict(replace(head, last_error=None)).items() <= (asdict(row) | {"last_error": None}).items()
+    assert head.last_error == row.last_error or not row.losses
 
 
 def test_counts_of_a_retry_stay_within_their_field() -> None:

@@ -21,6 +21,7 @@ from holdfast.cluster.delivery.partition.flow_events import FlowEvent
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.open_flow import open_flow
 from holdfast.cluster.delivery.partition.outcomes import Charged
+from holdfast.cluster.delivery.partition.retrying import StoredRetry
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.group_definition import Definition, Ordering, to_message
@@ -147,7 +148,7 @@ class Log:
     def load(self, flow: Flow) -> None:
         """Fill an empty flow."""
         number = flow.key[1]
-        loaded = LoadedFlow(StoredFlow(self.floor(number), chunks=self._chunks(number)))
+        loaded = LoadedFlow(StoredFlow(self.floor(number), chunks=self._chunks(number)), self.definition)
         loaded.add(list(self.retries(number).items()))
         flow.load(loaded.window, loaded.retrying)
 
@@ -223,7 +224,7 @@ def tell(flow: Flow, state: log_pb2.FlowState) -> None:
         if it.state == log_pb2.RECORD_STATE_NONE:
             flow.settled_in_log([(it.offset, it.offset + 1)])
         else:
-            flow.result(it.offset, it.attempts, State(it.state), it.due_us)
+            flow.result(it.offset, StoredRetry(it.attempts, State(it.state), it.due_us))
 
 
 def _append(topic_id: int, partition: int, count: int, length: int) -> log_pb2.AppendOp:

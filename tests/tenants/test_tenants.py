@@ -6,6 +6,7 @@ import pytest
 
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
 from holdfast.cluster.delivery.partition import fair_flow, rates, tenant_queues
+from holdfast.cluster.delivery.partition.retrying import StoredRetry
 from holdfast.cluster.group_definition import Ordering
 from holdfast.storage.retries import State
 from holdfast.v1 import bus_pb2
@@ -178,7 +179,7 @@ def test_retries_that_were_given_back_go_first_in_their_order():
     assert w.offsets(failing) == [0, 1, 2, 3]
     for offset in range(4):
         w.flow.nack(failing, 0, offset)
-        w.flow.result(offset, 1, State.WAITING, offset)
+        w.flow.result(offset, StoredRetry(1, State.WAITING, offset))
     w.stamp_us = 1_000_000
     assert w.offsets(blocked) == [0, 1]
     for offset in (0, 1):

@@ -51,6 +51,7 @@ from holdfast.cluster.delivery.partition.leases import Holder, Lease
 from holdfast.cluster.delivery.partition.limiter import Limiter
 from holdfast.cluster.delivery.partition.ordered_flow import OrderedFlow
 from holdfast.cluster.delivery.partition.outcomes import Charged
+from holdfast.cluster.delivery.partition.retrying import StoredRetry
 from holdfast.cluster.delivery.partition.tenant_leases import TenantLeases
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.delivery.partition.unstored_acks import UnstoredAcks
@@ -90,13 +91,10 @@ def _attempts_in_memory() -> AbstractContextManager[None]:
     def write(w: Writer, flow: bytes, offset: int, row: RetryRow) -> None:
         write_stock(w, flow, offset, msgspec.structs.replace(row, attempts=0))
 
-    def result(
-        self: FlowRows, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0
-    ) -> None:
+    def result(self: FlowRows, offset: int, stored: StoredRetry) -> None:
         known = self.retrying.get(offset)
-        result_stock(
-            self, offset, attempts + (0 if known is None else known.attempts), state, due_us, queue_id
-        )
+        attempts = stored.attempts + (0 if known is None else known.attempts)
+        result_stock(self, offset, stored._replace(attempts=attempts))
 
     def next_row(before: RetryRow | None, item: log_pb2.RetryItem, *rest: Any) -> tuple[RetryRow, bool]:
         row, last = next_stock(before, item, *rest)

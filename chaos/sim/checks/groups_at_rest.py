@@ -8,7 +8,9 @@ from holdfast.chaos.checker.delivery_events import DeadLetter, FlowAtRest, LagRe
 from holdfast.chaos.sim.clients.workers import Work
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.cluster.delivery.dead_letters import record_format as dead_letters
+from holdfast.cluster.delivery.log.crash_backoff import next_attempt_us
 from holdfast.cluster.delivery.log.lag import LagReader
+from holdfast.cluster.state.group_view import effective_definition
 from holdfast.headers import REDRIVE_COUNT, REDRIVE_OFFSET, REDRIVE_PARTITION, REDRIVE_TOPIC
 from holdfast.records import decode_batch
 from holdfast.storage import acks, bits, flow_keys, groups, partitions, retries, topics
@@ -25,7 +27,7 @@ def read_group(cluster: SimCluster, work: Work) -> Iterator[FlowAtRest | LagRead
     for number, node in enumerate(cluster.members):
         applied = node.engine.status().visible_index if node.engine is not None else 0
         with cluster.read(node) as reader:
-            digest = groups.digest(reader).hex()
+            digest, definition = groups.digest(reader).hex(), effective_definition(reader, group)
             names = {topic.id: topic.name for topic in topics.scan(reader)}
             for at in list(groups.offsets(reader, group)):
                 if at.topic_id not in names:
@@ -39,7 +41,9 @@ def read_group(cluster: SimCluster, work: Work) -> Iterator[FlowAtRest | LagRead
                     floor=at.offset,
                     settled=settled_ranges(reader, flow),
                     retries=[
-                        RetryAtRest(offset, row.attempts, row.due_us, int(row.state))
+                        RetryAtRest(
+                            offset, row.attempts, next_attempt_us(row, offset, definition), int(row.state)
+                        )
                         for offset, row in retries.scan(reader, flow)
                     ],
                     stamp_us=node.clock.wall_us(),

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from itertools import islice
 
+from holdfast.cluster.delivery.log.crash_backoff import next_attempt_us
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.state.group_view import stored
+from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.state.group_view import definition_in, stored
 from holdfast.storage import flow_keys, flows, groups, partitions, retries
 from holdfast.storage.port import Reader
 
@@ -22,8 +24,9 @@ def idle_partitions(reader: Reader, group: str, until_us: int) -> list[Partition
         StorageError: a row is damaged.
     """
     row = groups.read(reader, group)
-    if row is None or stored(row).paused_at_us:
+    if row is None or (about := stored(row)).paused_at_us:
         return []
+    definition = definition_in(about) or Definition()
     floors = list(islice(groups.offsets(reader, group), MOST_ROWS + 1))
     if (rows_left := MOST_ROWS - len(floors)) < 0:
         return None
@@ -36,10 +39,6 @@ def idle_partitions(reader: Reader, group: str, until_us: int) -> list[Partition
         if (rows_left := rows_left - unsettled) < 0:
             return None
         failed = islice(retries.scan(reader, flow_keys.flow_key(group, *key), floor.offset), unsettled)
-        if unsettled > sum(not _is_due(retry, until_us) for _, retry in failed):
+        if unsettled > sum(next_attempt_us(retry, at, definition) > until_us for at, retry in failed):
             return None
     return [(floor.topic_id, floor.partition) for floor in floors]
-
-
-def _is_due(retry: retries.RetryRow, until_us: int) -> bool:
-    return retry.state != retries.State.PARKED_FOR_GOOD and retry.due_us <= until_us

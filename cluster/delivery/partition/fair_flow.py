@@ -20,7 +20,7 @@ from holdfast.cluster.delivery.partition.key_queues import CountedKeyQueues
 from holdfast.cluster.delivery.partition.keyed_flow import KeyedFlow
 from holdfast.cluster.delivery.partition.leases import Holder, Lease
 from holdfast.cluster.delivery.partition.outcomes import Outcome
-from holdfast.cluster.delivery.partition.retrying import Retry
+from holdfast.cluster.delivery.partition.retrying import Retry, StoredRetry
 from holdfast.cluster.delivery.partition.tenant_leases import TenantLeases
 from holdfast.cluster.delivery.partition.tenant_limits import TenantLimits
 from holdfast.cluster.delivery.partition.tenant_queues import Tenant, TenantQueues
@@ -449,13 +449,11 @@ class FairFlow(KeyedFlow):
             row.tenant = ended.tenant
         super().fail(ended)
 
-    def result(
-        self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0, width: int = 0
-    ) -> None:
+    def result(self, offset: int, stored: StoredRetry) -> None:
         """Update a record's retry row from the log, and drop the cached ``_queues_ahead`` if affected."""
         if offset >= self.cursor:
             self._ahead = None
-        super().result(offset, attempts, state, due_us, queue_id, width)
+        super().result(offset, stored)
 
     def _again(self, ended: list[Lease]) -> None:
         """Let the retries that a member has not begun keep their turn, as they do without tenants.

@@ -84,6 +84,10 @@ class Flow(FlowRows):
         """Return when a failed record is due, or ``NEVER_US`` for any other offset."""
         return NEVER_US if offset is None or (row := self.retrying.get(offset)) is None else row.due_us
 
+    def stored_due_us(self, offset: int) -> int:
+        """Return the due time in a record's stored retry row, or ``NEVER_US`` if it has not failed."""
+        return NEVER_US if (row := self.retrying.get(offset)) is None else row.stored_due_us
+
     def retry_due_us(self, stamp_us: int) -> int:
         """Return the due time of the next retry; it lies after ``stamp_us`` if none is due yet."""
         return self.due_us(self.retrying.next_due(stamp_us))

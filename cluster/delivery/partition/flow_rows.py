@@ -24,12 +24,12 @@ from holdfast.cluster.delivery.partition.flow_events import Pause, PauseReason
 from holdfast.cluster.delivery.partition.leases import Holder, Leases
 from holdfast.cluster.delivery.partition.limiter import UNLIMITED
 from holdfast.cluster.delivery.partition.outcomes import Charged
-from holdfast.cluster.delivery.partition.retrying import Retrying
+from holdfast.cluster.delivery.partition.retrying import Retrying, StoredRetry
 from holdfast.cluster.delivery.partition.settled import Settled
 from holdfast.cluster.delivery.partition.unstored_acks import UnstoredAcks
 from holdfast.cluster.group_definition import Definition
 from holdfast.common.offset_runs import Range
-from holdfast.storage.retries import RetryHead, State
+from holdfast.storage.retries import RetryHead
 
 _NO_STOP = 1 << 63
 
@@ -103,7 +103,7 @@ class FlowRows(ABC):
 
     def load(self, window: Settled, retrying: Retrying) -> None:
         """Adopt the stored state in a new flow, or after ``seek``. This looks at no record."""
-        retrying.max_attempts = self.retrying.max_attempts
+        retrying.redefine(self.retrying.definition)
         self.window, self.retrying = window, retrying
         self.cursor = self.durable = window.floor
         self.seen = max(self.seen, self._settled_top, retrying.top)
@@ -147,7 +147,7 @@ class FlowRows(ABC):
             if row is None:
                 self.unfail(offset)
             else:
-                self.result(offset, row.attempts, row.state, row.due_us, row.queue_id, row.width)
+                self.result(offset, StoredRetry.of(row))
         if self.seen > seen:
             self.rewritten_at = 0  # The records that ``seen`` has passed may have been removed.
 
@@ -158,7 +158,7 @@ class FlowRows(ABC):
         """
         self.durable = floor
         self.window.load(floor, ())
-        self.retrying = Retrying(self.retrying.max_attempts)
+        self.retrying = Retrying(self.retrying.definition)
         self.cursor = self.seen = self.judged = self._passed = floor
         self.rewritten_at, self.lost = 0, ()
         self.at_end = False
@@ -175,8 +175,9 @@ class FlowRows(ABC):
         self.max_unacked = definition.max_unacked
         self._max_ahead = definition.max_ahead
         self.max_retrying = definition.max_retrying
-        if self.retrying.max_attempts != definition.max_attempts:
-            self.retrying.max_attempts = definition.max_attempts
+        has_new_limit = self.retrying.max_attempts != definition.max_attempts
+        self.retrying.redefine(definition)
+        if has_new_limit:
             self.may_lack_dying = self.retrying.may_have_exhausted
 
     def touch(self) -> None:
@@ -206,18 +207,12 @@ class FlowRows(ABC):
 
     # -- outcomes of proposals ----------------------------------------------
 
-    def result(
-        self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0, width: int = 0
-    ) -> None:
-        """Update a charged record's retry row from the log; use ``settled_in_log`` if the row is gone.
-
-        Args:
-            queue_id: the stored id of the key queue. With 0, the id in memory is kept.
-        """
+    def result(self, offset: int, stored: StoredRetry) -> None:
+        """Update a charged record's retry row from the log; use ``settled_in_log`` if the row is gone."""
         if offset in self.window:
             self._forget_row(offset)
             return
-        self.retrying.put(offset, attempts, state, due_us, queue_id, width)
+        self.retrying.put(offset, stored)
         self.seen = max(self.seen, offset + 1)
         self._arm(offset)
 
@@ -247,7 +242,7 @@ class FlowRows(ABC):
         """Undo a charge that will not be stored, restoring the record's earlier state and due time."""
         row = self.retrying.get(offset)
         if row is not None and row.stored:
-            self.result(offset, row.attempts, row.state, row.due_us, width=row.width)
+            self.result(offset, row.as_stored)
         else:
             self.unfail(offset)
 

@@ -9,15 +9,41 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Mapping
 from heapq import heappop, heappush
+from operator import attrgetter
+from typing import NamedTuple
 
 import msgspec
 
+from holdfast.cluster.delivery.log.crash_backoff import crash_backoff_us, has_crashed
+from holdfast.cluster.group_definition import Definition
 from holdfast.common.offset_runs import Range
 from holdfast.storage.retries import RetryHead, State
 
 # A load compares each row's state with these, and looking up a member of an enum is slow.
 _PARKED, _SUSPECT = State.PARKED, State.SUSPECT
 _PARKS = (State.PARKED, State.PARKED_FOR_GOOD)
+_DEFAULT = Definition()
+_retry_policy = attrgetter("max_attempts", "initial_ms", "max_ms", "multiplier_milli", "jitter_permille")
+
+
+class StoredRetry(NamedTuple):
+    """Holds what the leader needs of a stored retry row.
+
+    Attributes:
+        queue_id: with 0, the id in memory is kept.
+        is_crash: the row's last change was a crash that cost an attempt; see ``crash_backoff.py``.
+    """
+
+    attempts: int
+    state: State
+    due_us: int
+    queue_id: int = 0
+    width: int = 0
+    is_crash: bool = False
+
+    @classmethod
+    def of(cls, head: RetryHead) -> StoredRetry:
+        return cls(head.attempts, head.state, head.due_us, head.queue_id, head.width, has_crashed(head))
 
 
 class Retry(msgspec.Struct, gc=False):
@@ -25,7 +51,7 @@ class Retry(msgspec.Struct, gc=False):
 
     attempts: int  # Only attempts that the log has stored are counted.
     state: State
-    due_us: int
+    due_us: int  # After a crash, this time includes the backoff, which the stored row lacks.
     queue_id: int = 0  # This is the key's hash, or 0 if the record shares no queue.
     #: The record has a stored retry row. This is false while its first charge is pending.
     stored: bool = True
@@ -39,6 +65,19 @@ class Retry(msgspec.Struct, gc=False):
     width: int = 0
     #: A member has given the record back since its last failure, in groups with tenants.
     was_given_back: bool = False
+    #: The time of the record's last failure if that was a charged crash, or else 0.
+    crashed_us: int = 0
+
+    @property
+    def stored_due_us(self) -> int:
+        """Return the due time in the stored row, which does not depend on the group's present policy."""
+        return self.crashed_us or self.due_us
+
+    @property
+    def as_stored(self) -> StoredRetry:
+        return StoredRetry(
+            self.attempts, self.state, self.stored_due_us, self.queue_id, self.width, self.crashed_us > 0
+        )
 
     @property
     def parked(self) -> bool:
@@ -59,9 +98,10 @@ class Retry(msgspec.Struct, gc=False):
             attempts: the attempts that were charged before the claimed delivery. They can exceed the row's,
                 because an operator can reset those. If the claim names none, the clock decides.
         """
-        if attempts is None:
-            return self.is_due(stamp_us)
-        return not self.charged and not self.parked and attempts >= self.attempts
+        if self.charged or self.parked:
+            return False
+        # A leader of release 1.3 or earlier delivers a record without the backoff of a crash.
+        return self.stored_due_us <= stamp_us if attempts is None else attempts >= self.attempts
 
 
 class Retrying:
@@ -69,23 +109,27 @@ class Retrying:
 
     Stale heap entries are skipped when they come up, and swept out once they are the majority.
 
-    Args:
+    Attributes:
+        definition: the group's definition, of which only the retry policy matters here.
         max_attempts: the group's limit. A record that reaches it is not delivered again; see ``exhausted``.
     """
 
     __slots__ = (
         "_armed",
+        "_crashed",
         "_most_attempts",
+        "_moved_dues",
         "_offsets",
         "_parks",
         "_rows",
         "_suspect_rows",
         "_suspects",
+        "definition",
         "max_attempts",
     )
 
-    def __init__(self, max_attempts: int = 0) -> None:
-        self.max_attempts = max_attempts
+    def __init__(self, definition: Definition = _DEFAULT) -> None:
+        self.definition, self.max_attempts = definition, definition.max_attempts
         self._rows: dict[int, Retry] = {}
         self._offsets: list[int] = []  # The keys of `_rows` are kept sorted here.
         self._armed: list[tuple[int, int]] = []  # Each heap holds (due time, offset).
@@ -94,6 +138,8 @@ class Retrying:
         # These two spare a look at every row: no row has more attempts, and no other row is a suspect's.
         self._most_attempts = 0
         self._suspect_rows: dict[int, Retry] = {}
+        self._crashed: dict[int, Retry] = {}
+        self._moved_dues: list[int] = []
 
     def __len__(self) -> int:
         """Count the records that wait, are parked, or are being retried."""
@@ -124,13 +170,16 @@ class Retrying:
 
     # -- rows ---------------------------------------------------------------
 
-    def extend(self, rows: Iterable[tuple[int, RetryHead]]) -> None:
-        """Add stored rows, whose offsets ascend from ``top`` on."""
+    def extend(self, rows: Iterable[tuple[int, RetryHead]]) -> list[int]:
+        """Add stored rows, whose offsets ascend from ``top`` on, and return their due times."""
+        dues = []
         for offset, head in rows:
             row = Retry(head.attempts, head.state, head.due_us, head.queue_id, width=head.width)
             self._rows[offset] = row
             self._offsets.append(offset)
-            self._index(offset, row)
+            self._index(offset, row, is_crash=head.losses > 0 and has_crashed(head))
+            dues.append(row.due_us)
+        return dues
 
     def charge(self, offset: int, queue_id: int) -> None:
         """Mark a record as waiting for a charge to be stored, adding a row if it has none."""
@@ -141,10 +190,9 @@ class Retrying:
         row.charged = True
         row.armed = False
 
-    def put(
-        self, offset: int, attempts: int, state: State, due_us: int, queue_id: int = 0, width: int = 0
-    ) -> None:
-        """Set a record's row to the stored values, and disarm it; ``queue_id`` 0 keeps the known id."""
+    def put(self, offset: int, stored: StoredRetry) -> Retry:
+        """Set a record's row to the stored values, disarm the row, and return it."""
+        attempts, state, due_us, queue_id, width, is_crash = stored
         row = self._rows.get(offset)
         if row is None:
             row = self._rows[offset] = Retry(attempts, state, due_us, queue_id, width=width)
@@ -154,22 +202,48 @@ class Retrying:
             row.queue_id = queue_id or row.queue_id
             row.stored = True
             row.charged = row.armed = row.was_given_back = False
-            self._suspect_rows.pop(offset, None)
-        self._index(offset, row)
+            row.crashed_us = 0
+            self._unindex(offset)
+        self._index(offset, row, is_crash=is_crash)
+        return row
 
-    def _index(self, offset: int, row: Retry) -> None:
+    def _index(self, offset: int, row: Retry, *, is_crash: bool) -> None:
         self._most_attempts = max(self._most_attempts, row.attempts)
+        if is_crash:
+            self._crashed[offset], row.crashed_us = row, row.due_us
+            row.due_us += crash_backoff_us(self.definition, offset, row.attempts)
         if row.state == _PARKED:
             self._push(self._parks, row.due_us, offset)
         elif row.state == _SUSPECT:
             self._suspect_rows[offset] = row
+
+    def _unindex(self, offset: int) -> None:
+        self._suspect_rows.pop(offset, None)
+        self._crashed.pop(offset, None)
+
+    def redefine(self, definition: Definition) -> None:
+        """Adopt a definition. Crashed records wait by its retry policy, because the reports say so too."""
+        is_same = _retry_policy(definition) == _retry_policy(self.definition)
+        self.definition, self.max_attempts = definition, definition.max_attempts
+        for offset, row in () if is_same else self._crashed.items():
+            due_us = row.crashed_us + crash_backoff_us(definition, offset, row.attempts)
+            if due_us != row.due_us:
+                was_armed, row.armed, row.due_us = row.armed, False, due_us
+                self._moved_dues.append(due_us)
+                if was_armed:
+                    self.arm(offset)
+
+    def take_moved_dues(self) -> list[int]:
+        """Return the due times that ``redefine`` has set since the last call."""
+        moved, self._moved_dues = self._moved_dues, []
+        return moved
 
     def drop(self, offset: int) -> Retry | None:
         """Remove and return a record's row; None if it has none."""
         row = self._rows.pop(offset, None)
         if row is not None:
             del self._offsets[bisect_left(self._offsets, offset)]
-            self._suspect_rows.pop(offset, None)
+            self._unindex(offset)
         return row
 
     def below(self, floor: int) -> list[int]:

@@ -15,6 +15,7 @@ from holdfast.cluster.delivery.dead_letters.whereabouts import (
 from holdfast.cluster.delivery.group.reports.stuck import member_name
 from holdfast.cluster.names import check_name, is_hidden
 from holdfast.cluster.routing.trail import RouteTrail
+from holdfast.cluster.state.group_view import effective_definition
 from holdfast.cluster.state.route_view import StoredRoute, scan_routes
 from holdfast.common.timed_keys import time_of
 from holdfast.conditions.budget import Evaluator
@@ -151,7 +152,9 @@ class FindRecordService(Service):
             return
         each.stage = groups_pb2.RECORD_STAGE_NOT_DELIVERED
         if found.retry is not None:
-            fill_retry(each.retry, place.topic.name, (place.topic.id, *place[1:]), found.retry)
+            with self._store.read() as reader:
+                definition = effective_definition(reader, each.group)
+            fill_retry(each.retry, place.topic.name, (place.topic.id, *place[1:]), found.retry, definition)
             parked = found.retry.state in _PARKED
             each.stage = groups_pb2.RECORD_STAGE_PARKED if parked else groups_pb2.RECORD_STAGE_RETRYING
         if each.member:

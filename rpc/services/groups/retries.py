@@ -8,8 +8,10 @@ from itertools import groupby
 
 from holdfast.cluster.delivery.fetching.record_filter import RecordFilter, Verdict
 from holdfast.cluster.delivery.log.batch_cache import BatchCache
+from holdfast.cluster.delivery.log.crash_backoff import next_attempt_us
+from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.names import check_name, check_replay_name
-from holdfast.cluster.state.group_view import stored, unknown_group
+from holdfast.cluster.state.group_view import effective_definition, stored, unknown_group
 from holdfast.cluster.state.replay_view import find_replay, unknown_replay
 from holdfast.cluster.state.retry_view import MAX_ROWS, Page, waiting
 from holdfast.common.offset_runs import runs_of
@@ -80,11 +82,12 @@ class GroupRetriesService(Service):
         answer = groups_pb2.ListRetriesResponse(as_of_us=_log_time_us(self._bridge))
         with self._store.read() as reader:
             group = stored_group(reader, request.group, request.replay)
+            definition = effective_definition(reader, group)
             after = find_place(reader, request.after) if request.HasField("after") else None
         for _ in range(MAX_ROWS // _STEP_ROWS):
             step = partial(_step, group, after, limit - len(answer.retries), request.parked_only)
             page, next_topic = await self._node.loading.look_up(step)
-            self._add_retries(answer, request, page)
+            self._add_retries(answer, request, page, definition)
             if (after := page.after) is None:
                 return answer
             if len(answer.retries) == limit:
@@ -96,7 +99,11 @@ class GroupRetriesService(Service):
         return answer
 
     def _add_retries(
-        self, answer: groups_pb2.ListRetriesResponse, request: groups_pb2.ListRetriesRequest, page: Page
+        self,
+        answer: groups_pb2.ListRetriesResponse,
+        request: groups_pb2.ListRetriesRequest,
+        page: Page,
+        definition: Definition,
     ) -> None:
         since = times_since(request.as_of_us, self._bridge)
         for topic, place, row in page.found:
@@ -106,7 +113,7 @@ class GroupRetriesService(Service):
             if request.places_only:
                 retry.place.topic, retry.place.partition, retry.place.offset = topic, *place[1:]
                 continue
-            fill_retry(retry, topic, place, row)
+            fill_retry(retry, topic, place, row, definition)
             if not self._policy.shows(Need("consume", "topic", topic)):
                 hide_errors(retry)
 
@@ -245,8 +252,10 @@ def find_place(reader: Reader, place: groups_pb2.RetryPlace) -> PlaceById:
     return topic.id, place.partition, place.offset
 
 
-def fill_retry(retry: groups_pb2.Retry, topic: str, place: PlaceById, row: RetryRow) -> None:
-    """Write what is stored of a record that failed."""
+def fill_retry(
+    retry: groups_pb2.Retry, topic: str, place: PlaceById, row: RetryRow, definition: Definition
+) -> None:
+    """Write what is stored of a record that failed, and when its group will try it again."""
     retry.place.topic = topic
     retry.place.partition, retry.place.offset = place[1:]
     retry.attempts, retry.losses = row.attempts, row.losses
@@ -254,7 +263,7 @@ def fill_retry(retry: groups_pb2.Retry, topic: str, place: PlaceById, row: Retry
     retry.postponed = row.is_postponed and row.state != State.SUSPECT
     retry.first_failed_us, retry.traceback = row.first_failed_us, row.traceback
     if row.due_us != retries.NEVER_US:
-        retry.due_us = row.due_us
+        retry.due_us = next_attempt_us(row, place[2], definition)
     for time_us, error in row.errors:
         retry.errors.add(time_us=time_us, error=error)
 

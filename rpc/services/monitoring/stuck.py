@@ -7,7 +7,9 @@ from functools import partial
 from holdfast.cluster.delivery.dead_letters.whereabouts import RecordLocation, read_record
 from holdfast.cluster.delivery.group.reports.stuck import Stuck, find_stuck
 from holdfast.cluster.delivery.group.reports.survey import Survey
+from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.names import check_name
+from holdfast.cluster.state.group_view import effective_definition
 from holdfast.rpc.access.policy import Need
 from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.node.status import invalid
@@ -47,16 +49,17 @@ class StuckRecordService(Service):
     def _find(self, held: float, reader: Reader, survey: Survey) -> pb.ListStuckRecordsResponse:
         group = self._node.groups.host().live.groups.get(survey.name)
         found = find_stuck(reader, survey, group, held=held)
-        return pb.ListStuckRecordsResponse(records=[self._describe(reader, each) for each in found])
+        definition = effective_definition(reader, survey.name)
+        return pb.ListStuckRecordsResponse(records=[self._describe(reader, it, definition) for it in found])
 
-    def _describe(self, reader: Reader, stuck: Stuck) -> pb.StuckRecord:
+    def _describe(self, reader: Reader, stuck: Stuck, definition: Definition) -> pb.StuckRecord:
         name, (topic_id, partition, offset) = stuck.lag.topic, stuck.place
         message = pb.StuckRecord(
             since_us=stuck.since_us, member=stuck.member, held_up=stuck.held_up, status=stuck.status
         )
         message.place.topic, message.place.partition, message.place.offset = name, partition, offset
         if stuck.retry is not None:
-            fill_retry(message.retry, name, stuck.place, stuck.retry)
+            fill_retry(message.retry, name, stuck.place, stuck.retry, definition)
         if not self._policy.shows(Need("consume", "topic", name)):
             hide_errors(message.retry)
             return message

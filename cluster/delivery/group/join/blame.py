@@ -9,7 +9,7 @@ narrows the search with each loss, and only the last step costs an attempt:
 3. At width 1, the member holds no other record. A loss is charged if nothing else ran in the process.
 4. After a loss there, the width is 0: the member pauses its whole process for the record.
 
-``fetching/suspects.py`` delivers the suspects.
+``fetching/suspects.py`` delivers the suspects, and ``log/crash_backoff.py`` delays those that were charged.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from typing import NamedTuple, TypeAlias
 
 from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
 from holdfast.cluster.delivery.group.shared.state import GroupState
+from holdfast.cluster.delivery.log.crash_backoff import NOT_CHARGED, RAN_ALONE, WAS_HELD
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.flow import suspects_of
@@ -33,8 +34,6 @@ from holdfast.v1 import log_pb2
 
 Suspects: TypeAlias = Mapping[PartitionKey, Collection[int]]
 
-#: The error of a record that becomes a suspect ends with these words.
-NOT_CHARGED = "; it is being checked, and no attempt was charged"
 #: Each loss divides a suspect's width by this factor. A larger factor would find the faulty record in fewer
 #: crashes, but suspects can take up to ``FACTOR`` times as long to handle as other records.
 FACTOR = 4
@@ -64,7 +63,7 @@ def for_loss(state: GroupState, session: Session, event: str, *, silent_at: floa
         return NOBODY
     needs_proof = state.context.level() >= BLAME.level
     is_proven = needs_proof and ran_alone(state, session)
-    error = f"{event} while {'this record ran alone' if is_proven else 'it held this record'}"
+    error = event + (RAN_ALONE if is_proven else WAS_HELD)
     if is_proven or not needs_proof:
         # Two kinds of silence count as a death (LOST). A `Receive` caller has no stream, so its death shows
         # only as silence. And a suspect that ran alone needs the cause LOST to remain a suspect.

@@ -31,7 +31,7 @@ def to_store(state: GroupState, session: Session, lease: log_pb2.StoredLease, no
         for offset in each.offsets:
             if partition is not None and (flow := partition.flow).is_with(session.holder, offset):
                 until_us = stamp_us + int((max(timeout_at, flow.extended_until(offset)) - now) * _US)
-                alike[*flow.key, each.fence, flow.due_us(offset), until_us].append(offset)
+                alike[*flow.key, each.fence, flow.stored_due_us(offset), until_us].append(offset)
     op = log_pb2.HoldOp(group=state.name, member=session.member, lease=lease)
     del op.lease.records[:]
     for (topic_id, number, fence, due_us, until_us), offsets in alike.items():
@@ -83,7 +83,7 @@ def _restore(
     for each in lease.records:
         partition = state.partitions.get((each.topic_id, each.partition))
         if partition is not None and state.fence_of(partition) == each.fence:
-            offsets = [offset for offset in each.offsets if partition.flow.due_us(offset) == each.due_us]
+            offsets = [at for at in each.offsets if partition.flow.stored_due_us(at) == each.due_us]
             ends[partition.key] |= dict.fromkeys(
                 offsets, max(earliest, now + (each.until_us - stamp_us) / _US)
             )

@@ -11,6 +11,7 @@ from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.flow_events import Trimmed
 from holdfast.cluster.delivery.partition.leases import Holder
 from holdfast.cluster.delivery.partition.outcomes import Charged
+from holdfast.cluster.delivery.partition.retrying import StoredRetry
 from holdfast.cluster.delivery.settling.pending import Charge, Receipt
 from holdfast.cluster.delivery.settling.settling import Settling
 from holdfast.cluster.group_definition import backoff_ms
@@ -155,10 +156,12 @@ class FlowProgress:
         """Apply the log's result of a charge to the flow; return False if the charge took no effect."""
         flow, offset = partition.flow, retry.offset
         if retry.state:
+            state, is_crash = State(retry.state), charge.cause == LOST
             flow.result(
-                offset, retry.attempts, State(retry.state), retry.due_us, charge.queue_id, retry.width
+                offset,
+                StoredRetry(retry.attempts, state, retry.due_us, charge.queue_id, retry.width, is_crash),
             )
-            self.dues.add(retry.due_us, partition.key)
+            self.dues.add(flow.due_us(offset), partition.key)
         # The record has become a dead letter, or was settled meanwhile.
         elif charge.dead or retry.settled or offset in flow.window:
             flow.settled_in_log([(offset, offset + 1)])
@@ -181,9 +184,7 @@ class FlowProgress:
         partition = self._state.partitions.get(charge.key)
         if partition is not None:
             partition.flow.uncharge(charge.offset)
-            row = partition.flow.retrying.get(charge.offset)
-            if row is not None:
-                self.dues.add(row.due_us, partition.key)
+            self.dues.add(partition.flow.due_us(charge.offset), partition.key)
         charge.lose(error)
         self._notifications.wake()
 

@@ -56,8 +56,8 @@ class FlowUpdates:
             if stored.floor > partition.flow.durable:
                 partition.flow.durable = stored.floor
                 self._notifications.notify_committed(partition)
-            for row in filter(None, stored.retries.values()):
-                self._progress.dues.add(row.due_us, key)
+            for offset in stored.retries:
+                self._progress.dues.add(partition.flow.due_us(offset), key)
             self._progress.end_exhausted(partition, now)
             self._progress.lease_ended(partition)
             self._notifications.wake(partition)
@@ -111,7 +111,10 @@ class FlowUpdates:
             partition.flow.lost = partition.flow.lost or row.lost
         self.take_records({key: stored for key, stored in records.items() if key not in loaded}, now)
         for key in sorted(wanted & rows.flows.keys()):
-            self._progress.end_exhausted(state.partitions.by_key[key], now)
+            partition = state.partitions.by_key[key]
+            self._progress.end_exhausted(partition, now)
+            for due_us in partition.flow.retrying.take_moved_dues():
+                self._progress.dues.add(due_us, key)
         if opened:
             with state.context.read() as reader:
                 for partition in opened:

@@ -94,7 +94,7 @@ class Loading:
             self._wants_group = True
         if isinstance(change, str):
             self._wants_retries = True
-            self._loader.plan({})
+            self._loader.plan({}, self.state.definition)
         self.wanted_at = max(index, self.wanted_at or 0)
 
     def _name(self, key: PartitionKey, offsets: Iterable[int]) -> None:
@@ -228,18 +228,20 @@ class Loading:
         """
         state, most = self.state, self.state.context.settings.retries_per_step
         flows = {} if rows is None else {key: row for key, row in rows.flows.items() if key[0] in topics}
+        definition = (rows and rows.definition) or state.definition
         if not state.defined:
-            self._loader.plan(flows)
+            self._loader.plan(flows, definition)
             self._step(reader)
             return ""
-        definition = (rows and rows.definition) or state.definition
         # A flow cannot change its ordering, so with another one all partitions are opened anew.
         kept = state.partitions if definition.ordering == state.definition.ordering else ()
         fences = {each.key: each.flow.fence for each in kept}
         # Partitions with a new fence do not count, because a seek leaves retries in at most one of them.
         if sum(row.retrying for key, row in flows.items() if self._wants_retries or key not in fences) > most:
             return "has many retries to load"
-        self._loader.plan({key: row for key, row in flows.items() if fences.get(key) != row.fence})
+        self._loader.plan(
+            {key: row for key, row in flows.items() if fences.get(key) != row.fence}, definition
+        )
         self._loader.step(reader, UNLIMITED)
         for key in flows.keys() & fences.keys() if self._wants_retries else ():
             stored = retries.offsets(

@@ -18,8 +18,9 @@ from holdfast.cluster.delivery.group.shared.leftovers import Leftovers
 from holdfast.cluster.delivery.group.store.named_records import StoredRecords
 from holdfast.cluster.delivery.log.group_rows import StoredFlow
 from holdfast.cluster.delivery.log.keys import PartitionKey
-from holdfast.cluster.delivery.partition.retrying import Retrying
+from holdfast.cluster.delivery.partition.retrying import Retrying, StoredRetry
 from holdfast.cluster.delivery.partition.settled import Settled
+from holdfast.cluster.group_definition import Definition
 from holdfast.storage import flow_keys, retries
 from holdfast.storage.port import Reader
 
@@ -33,19 +34,18 @@ class LoadedFlow:
         read_until: the offset at which the next step goes on, or None if all retries have been read.
     """
 
-    def __init__(self, row: StoredFlow) -> None:
+    def __init__(self, row: StoredFlow, definition: Definition) -> None:
         self.fence = row.fence
         self.window = Settled()
         self.window.load(row.floor, row.chunks)
-        self.retrying = Retrying()
+        self.retrying = Retrying(definition)
         self.dues: list[int] = []
         self.read_until = self.window.floor if row.retrying else None
 
     def add(self, rows: list[tuple[int, retries.RetryHead]]) -> None:
         """Add the next rows. Those of settled records are stale, as the log deletes only a few at a time."""
         rows = [each for each in rows if each[0] not in self.window]
-        self.retrying.extend(rows)
-        self.dues += [row.due_us for _, row in rows if row.due_us != retries.NEVER_US]
+        self.dues += [due_us for due_us in self.retrying.extend(rows) if due_us != retries.NEVER_US]
         self.dues.sort()
 
 
@@ -63,12 +63,14 @@ class RetryLoader:
         """Tell whether some planned retries have not been read yet."""
         return bool(self._unread)
 
-    def plan(self, wanted: Mapping[PartitionKey, StoredFlow]) -> None:
+    def plan(self, wanted: Mapping[PartitionKey, StoredFlow], definition: Definition) -> None:
         """Choose the partitions to read. What has been read under their present fences is kept."""
         for key, flow in list(self._flows.items()):
             if key not in wanted or wanted[key].fence != flow.fence:
                 self._leftovers.add(self._flows.pop(key), len(flow.retrying))
-        self._flows |= {key: LoadedFlow(row) for key, row in wanted.items() if key not in self._flows}
+        self._flows |= {
+            key: LoadedFlow(row, definition) for key, row in wanted.items() if key not in self._flows
+        }
         self._unread = {key: flow for key, flow in self._flows.items() if flow.read_until is not None}
 
     def step(self, reader: Reader, most: int) -> None:
@@ -101,10 +103,8 @@ class RetryLoader:
                 break
             if row is None:
                 flow.retrying.drop(offset)
-            else:
-                flow.retrying.put(offset, row.attempts, row.state, row.due_us, row.queue_id, row.width)
-                if row.due_us != retries.NEVER_US:
-                    insort(flow.dues, row.due_us)
+            elif (due_us := flow.retrying.put(offset, StoredRetry.of(row)).due_us) != retries.NEVER_US:
+                insort(flow.dues, due_us)
 
     def take(self) -> dict[PartitionKey, LoadedFlow]:
         """Hand over the planned partitions, once they have been read."""
