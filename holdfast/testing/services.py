@@ -280,6 +280,9 @@ class _NoLine:
     def take(self) -> bool:
         return True
 
+    def let_next_pass(self) -> bool:
+        return False
+
     async def wait_for_turn(self, group: str) -> None:
         pass
 

@@ -39,10 +39,16 @@ class RoundLimit:
         self._waiting.append((self._loop.time(), turn))
         await turn
 
-    def _renew(self) -> None:
-        self._left = self._turns
-        while self._waiting and self._left:
+    def let_next_pass(self) -> bool:
+        """Give the next in line a turn that does not count. Return False if nobody waits."""
+        while self._waiting:
             _, turn = self._waiting.popleft()
             if not turn.cancelled():
                 turn.set_result(None)
-                self.take()
+                return True
+        return False
+
+    def _renew(self) -> None:
+        self._left = self._turns
+        while self._left and self.let_next_pass():
+            self.take()

@@ -3,10 +3,13 @@
 import asyncio
 from contextlib import AsyncExitStack
 
+import pytest
+
 from holdfast import Record
 from holdfast.cluster.levels import LATEST
 from holdfast.rpc.runtime import group_host
 from holdfast.rpc.runtime.round_limit import RoundLimit
+from holdfast.rpc.services.consume.member_session import MemberSession
 from tests.support.sim_stage import OPTIONS, Stage, play
 
 
@@ -25,6 +28,47 @@ async def test_each_round_serves_the_next_few_and_skips_those_that_have_left():
         rounds.append([])
     assert list(filter(None, rounds)) == [[0, 1, 2], [3, 4, 5], [6, 8, 9], [10]]
     assert limit.take()
+
+
+def fetches_beside_live_groups(monkeypatch, live, behind=12):
+    """Return how many waiting members fetch when one record goes the short way to some live groups."""
+    stage, calls = Stage(1, LATEST), []
+    process = stage.program()
+
+    async def handle(record: Record):
+        calls.append(record.topic)
+
+    async def story():
+        async with process.client(OPTIONS) as bus:
+            for topic, groups in (("live", live), ("behind", behind)):
+                await bus.create_topic(topic, partitions=1)
+                for number in range(groups):
+                    bus.subscriber(topic, group=f"{topic}{number}", ordering="partition")(handle)
+            worker = asyncio.create_task(bus.run(signals=False))
+            await asyncio.sleep(1)
+            # From here on, the round never ends and has no turn left.
+            monkeypatch.setattr(RoundLimit, "take", lambda _: False)
+            with monkeypatch.context() as patch:
+                patch.setattr(MemberSession, "is_simply_waiting", lambda _: False)
+                await bus.publish("behind", b"")
+                await asyncio.sleep(0.1)
+            assert not calls
+            await bus.publish("live", b"")
+            await asyncio.sleep(0.1)
+            assert calls.count("live") == live
+            worker.cancel()
+            await asyncio.wait([worker])
+            return calls.count("behind")
+
+    try:
+        return stage.run(story(), process)
+    finally:
+        stage.front.close()
+
+
+@pytest.mark.parametrize("live", [1, 5])
+def test_each_delivery_of_the_short_way_lets_one_waiting_member_fetch(monkeypatch, live):
+    assert fetches_beside_live_groups(monkeypatch, live) == live
 
 
 def publish_beside_backlogs(groups=40, records=24):

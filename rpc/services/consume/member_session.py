@@ -279,6 +279,8 @@ class MemberSession:
         self._handed = _Handed(message, confirmed, committed)
         self._handed_bytes.enter_context(self._egress.reserving(len(message)))
         self._wake.set()
+        # This delivery needs no turn, and makes the round longer for the members that wait for one.
+        self._host.fetches.let_next_pass()
 
     def _take_handed(self) -> bytes | None:
         """Return the handed delivery, if there is one, which counts as written from now on."""
