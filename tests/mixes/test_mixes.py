@@ -130,6 +130,8 @@ FOUND = {
     "a recall spends the rate again": "1 ordering=key batch=4 max_wait=2 rate_limit=15/m keeps=pausing",
     "a recall spends a tenant's rate again": "1 ordering=key batch=4 max_wait=2 fair_by=tenant "
     "tenant_rate=10/m keeps=pausing",
+    "a replay takes a live record's refund": "55119010073 ordering=key batch=30 max_wait=2 rate_limit=15/m "
+    "on_replay=run workers=3 start_replay keeps=pausing",
     "a new filter resets a replay's rate": "1 replay.rate=0.125 recall=filter",
     "a rate hides a free slot": "16 ordering=key concurrency=1 prefetch=120 max_lease=30 fair_by=key "
     "rate_limit=15/m hangs ignores_cancel=hangs",
@@ -328,5 +330,5 @@ async def test_the_check_finds_that_a_recall_spends_a_rate_again(monkeypatch):
 
 async def test_the_check_finds_a_refund_that_exceeds_a_rate(monkeypatch):
     refund = Limiter.refund
-    monkeypatch.setattr(Limiter, "refund", lambda it, account, records, now: refund(it, account, 9, now))
+    monkeypatch.setattr(Limiter, "refund", lambda it, of, to, _, now: refund(it, of, to, 9, now))
     assert "rate_limit:" in str(await violations(FOUND["a recall spends the rate again"]))

@@ -70,6 +70,17 @@ def test_a_member_that_never_fetches_costs_the_others_one_turn():
     assert crowd.got[crowd.claimants[1]] - before == 10
 
 
+@pytest.mark.parametrize(("pause", "is_kept"), [(0.1, True), (1.1, False)])
+def test_a_recalled_record_keeps_its_turn_beside_a_replay_for_a_short_pause(pause, is_kept):
+    crowd = Crowd(1 / 60, live=1, replays=1)
+    limiter, (live, replay) = crowd.limiter, crowd.claimants
+    limiter.spend(WHOLE, live, 1)
+    limiter.wait(WHOLE, replay)
+    limiter.refund(WHOLE, live, 1, 0.0)
+    limiter.advance(pause)
+    assert (limiter.room(WHOLE, live), limiter.room(WHOLE, replay)) == (is_kept, not is_kept)
+
+
 @pytest.mark.parametrize(("rate", "more"), [(1 / 60, 1), (1 / 900, 0), (0, 1_000)])
 def test_a_changed_rate_counts_from_the_last_record(rate, more):
     crowd = Crowd(1 / 720, live=1, lateness=0.5)

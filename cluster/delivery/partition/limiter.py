@@ -7,7 +7,7 @@ records of an account. All limits follow the same rules:
 2. While live records and a named replay both wait, the replay gets every tenth record.
 3. A claimant's retries and first attempts alternate.
 4. A changed limit also holds for those who already wait.
-5. A record that a recall brings back does not count against the rate again.
+5. A record that a recall brings back does not count against the rate again, and keeps its turn.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ WHOLE = 0
 UNLIMITED = 1 << 62
 #: A claimant loses its turn if it does not fetch within this many seconds.
 _TURN_SECONDS = 0.05
+#: A recalled record keeps its turn for at most this many seconds, which outlasts a short pause.
+_REFUND_SECONDS = 1.0
 #: After a retry has held a slot, first attempts have priority for at most this many seconds.
 _MAX_YIELD = 60.0
 #: If the time goes back by more than this many seconds, the clock counts as reset.
@@ -182,11 +184,24 @@ class Limiter:
         if retries or claimant in self._retried:
             self._count_retries(self._retried.setdefault(claimant, {}), account, firsts, retries)
 
-    def refund(self, account: int, records: int, now: float) -> None:
-        """Give back the rate that recalled records have used. The next ``advance`` offers it."""
-        if self.rate.interval and records > 0:
-            self._history.refund(account, self.rate, now, records)
-            self._check(account)
+    def refund(self, account: int, claimant: Claimant, records: int, now: float) -> None:
+        """Give back the rate that a claimant's recalled records have used.
+
+        The next ``advance`` offers the refund. But nobody waits during a pause, so at its end a replay could
+        take what a live record has paid for. Beside a replay, the claimant therefore gets the next turn.
+        """
+        if not self.rate.interval or records <= 0:
+            return
+        self._history.refund(account, self.rate, now, records)
+        if self._replays:
+            self._stop_waiting(account, claimant)
+            claimant.resume(account)
+            turn = self._turns.setdefault(account, _Turn(now))
+            turn.until = now + _REFUND_SECONDS
+            if claimant not in turn.claimants:
+                turn.claimants.append(claimant)
+            self._turns_of.setdefault(claimant, {})[account] = None
+        self._check(account)
 
     def forgo_burst(self, account: int) -> None:
         """Let an unused account begin with one record instead of a whole burst."""
@@ -221,15 +236,19 @@ class Limiter:
 
     def leave(self, claimant: Claimant) -> None:
         """Forget a claimant."""
-        for account, waiting in list(self._waiting.items()):
-            waiting.pop(claimant, None)
-            if not waiting:
-                del self._waiting[account]
+        for account in list(self._waiting):
+            self._stop_waiting(account, claimant)
         self.end_turns(claimant)
         self._retried.pop(claimant, None)
         self._replays.discard(claimant)
         if not self._replays:
             self._shares.clear()
+
+    def _stop_waiting(self, account: int, claimant: Claimant) -> None:
+        if (waiting := self._waiting.get(account)) is not None:
+            waiting.pop(claimant, None)
+            if not waiting:
+                del self._waiting[account]
 
     def _end_turn(self, account: int, claimant: Claimant) -> None:
         if (turn := self._turns.get(account)) is not None and claimant in turn.claimants:

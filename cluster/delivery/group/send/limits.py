@@ -11,6 +11,8 @@ from functools import partial
 
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.shared.notifications import Notifications
+from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
+from holdfast.cluster.delivery.group.shared.refunds import Payment, refundable
 from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.limiter import UNLIMITED, WHOLE, Claimant, Limiter
@@ -138,6 +140,13 @@ class GroupLimits:
                 )
             if self._needs_free_slot(session):
                 fetched.goes_first = fetched.has_backlog = True
+
+    def refundable(
+        self, session: Session, partition: GroupPartition, offset: int, now: float
+    ) -> list[Payment]:
+        """Return the payments to refund if a member releases a record now."""
+        claimant = self._claimants.get(session)
+        return [] if claimant is None else refundable(self._state, session, claimant, partition, offset, now)
 
     def end_fetch(self, session: Session, now: float, *, keeps_turn: bool) -> None:
         """Pass on what a member has left of the rates."""

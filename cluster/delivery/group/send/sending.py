@@ -230,7 +230,9 @@ class Sending:
             return self._fetch(reader, session, room, now)
         finally:
             # A member whose batch waits for credits keeps its turn, or it would begin each wait anew.
-            self.limits.end_fetch(session, now, keeps_turn=session.holder.linger_until is not None)
+            # So does a member of a paused group, whose turn comes from the records that it has given back.
+            keeps_turn = session.holder.linger_until is not None or self._state.limits.is_paused
+            self.limits.end_fetch(session, now, keeps_turn=keeps_turn)
 
     def _allowance(self, session: Session, now: float) -> int:
         """Return how many records a member may be sent now."""

@@ -12,7 +12,7 @@ from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
 from holdfast.cluster.delivery.group.shared.state import GroupState
 from holdfast.cluster.delivery.membership.sessions import Session
 from holdfast.cluster.delivery.partition.fair_flow import FairFlow
-from holdfast.cluster.delivery.partition.limiter import WHOLE, Limiter
+from holdfast.cluster.delivery.partition.limiter import WHOLE, Claimant, Limiter
 from holdfast.storage.retries import State
 
 #: A healthy member answers a recall within this many seconds.
@@ -20,14 +20,20 @@ _ANSWER_SECONDS = 1.0
 
 
 class Payment(NamedTuple):
-    """Names a rate and the account that a delivery has counted against."""
+    """Names a rate, the account that a delivery has counted against, and who has asked for that delivery."""
 
     limiter: Limiter
     account: int
+    claimant: Claimant
 
 
 def refundable(
-    state: GroupState, session: Session, partition: GroupPartition, offset: int, now: float
+    state: GroupState,
+    session: Session,
+    claimant: Claimant,
+    partition: GroupPartition,
+    offset: int,
+    now: float,
 ) -> list[Payment]:
     """Return the payments to refund if a member releases a record now. Call this before its lease ends."""
     holder, flow = session.holder, partition.flow
@@ -41,9 +47,10 @@ def refundable(
     # A claimed record has lease 0, and may have been sent under other rates. A suspect does not always pay.
     if not held.lease or (row is not None and row.state == State.SUSPECT):
         return []
-    paid = [] if state.replay is None else [Payment(state.replay.limiter, WHOLE)]
+    paid = [] if state.replay is None else [Payment(state.replay.limiter, WHOLE, claimant)]
     if held.lease > holder.lease_at_lower_rate:
-        paid.append(Payment(state.shared_limits.whole, WHOLE))
+        paid.append(Payment(state.shared_limits.whole, WHOLE, claimant))
     if held.lease > holder.lease_at_lower_tenant_rate and isinstance(flow, FairFlow):
-        paid.append(Payment(state.shared_limits.tenants, flow.leases.tenant_at(offset)))
+        tenant = flow.leases.tenant_at(offset)
+        paid.append(Payment(state.shared_limits.tenants, tenant, state.partitions.limits.claimant))
     return paid
