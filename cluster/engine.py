@@ -34,7 +34,7 @@ from holdfast.cluster.raft.requests import Requests
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.raft.slow_disk import SlowDisk
 from holdfast.cluster.results import EngineStatus, GroupChange, PeerStatus, Progress, ResultSink
-from holdfast.errors import UnavailableError
+from holdfast.common.leader_change import stopping_error
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Store, Usage
 
@@ -160,7 +160,7 @@ class Engine:
             UnavailableError: the engine has stopped.
         """
         if self._stopping or self.failed is not None:
-            raise UnavailableError("the broker is stopping; use another one")
+            raise stopping_error()
         self._requests.propose(op, token, deadline, term)
         if self._idle and not self._gathering:
             self._transport.wake()
@@ -183,7 +183,7 @@ class Engine:
             UnavailableError: the engine has stopped.
         """
         if self._stopping or self.failed is not None:
-            raise UnavailableError("the broker is stopping; use another one")
+            raise stopping_error()
         self._requests.read_barrier(token, deadline)
         if self._idle and not self._gathering:
             self._transport.wake()
@@ -198,7 +198,7 @@ class Engine:
             UnavailableError: the engine has stopped.
         """
         if self._stopping or self.failed is not None:
-            raise UnavailableError("the broker is stopping; use another one")
+            raise stopping_error()
         self.core.changes.ask(change, token, deadline)
         self._transport.wake()
 
@@ -222,7 +222,7 @@ class Engine:
             OverloadedError, UnavailableError: as ``reconfigure``.
         """
         if self._stopping or self.failed is not None:
-            raise UnavailableError("the broker is stopping; use another one")
+            raise stopping_error()
         self.core.founding.ask(token)
         self._transport.wake()
 
@@ -288,7 +288,7 @@ class Engine:
             UnavailableError: the engine has stopped.
         """
         if self._stopping or self.failed is not None:
-            raise UnavailableError("the broker is stopping; use another one")
+            raise stopping_error()
         self.core.repair.report(damage, token, deadline, needed=needed)
         if self._idle:
             self._transport.wake()

@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 
-from holdfast.errors import OverloadedError, UnavailableError
+from holdfast.common.leader_change import stopping_error
+from holdfast.errors import OverloadedError
 
 #: A client with a backlog typically sends this many bytes in one request.
 _BURST_BYTES = 1 << 20
@@ -74,7 +75,7 @@ class Admission:
             UnavailableError: the node is stopping.
         """
         if self._closed:
-            raise _stopping()
+            raise stopping_error()
         if self._urgent or (self._waiting and not urgent) or not self._has_room(size, urgent=urgent):
             raise self._full()
         self.calls += 1
@@ -88,7 +89,7 @@ class Admission:
             UnavailableError: the node is stopping.
         """
         if self._closed:
-            raise _stopping()
+            raise stopping_error()
         if self.calls >= self._max_calls * 1.25 or self.bytes >= self._max_bytes * 1.25:
             raise self._full()
         self.calls += 1
@@ -101,7 +102,7 @@ class Admission:
             UnavailableError: the node is stopping.
         """
         if self._closed:
-            raise _stopping()
+            raise stopping_error()
         if self._urgent or (self._waiting and not urgent) or not self._fits(size, urgent=urgent):
             turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             (self._urgent if urgent else self._waiting).append((size, turn))
@@ -141,7 +142,7 @@ class Admission:
             while line:
                 _, turn = line.popleft()
                 if not turn.done():
-                    turn.set_exception(_stopping())
+                    turn.set_exception(stopping_error())
         if self.calls:
             self._idle = asyncio.get_running_loop().create_future()
             try:
@@ -177,7 +178,3 @@ class Admission:
                     self.calls += 1
                     self.bytes += size
                     turn.set_result(None)
-
-
-def _stopping() -> UnavailableError:
-    return UnavailableError("the broker is stopping; use another one")

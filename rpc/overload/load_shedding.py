@@ -20,8 +20,9 @@ from dataclasses import dataclass
 
 from holdfast.cluster.ports import EventSink
 from holdfast.cluster.results import QueueTimes
+from holdfast.common.leader_change import stopping_error
 from holdfast.common.priorities import Priority
-from holdfast.errors import OverloadedError, UnavailableError
+from holdfast.errors import OverloadedError
 from holdfast.rpc.node.events import PublishShed
 
 #: Publishes of each priority may fill this share of the room, which is the capacity that the shedder allows
@@ -298,7 +299,7 @@ class LoadShedder:
                 line.remove(waiter)
                 self._waiting -= 1
                 if not waiter.turn.done():
-                    waiter.turn.set_exception(UnavailableError("the broker is stopping; use another one"))
+                    waiter.turn.set_exception(stopping_error())
 
     # -- the line -----------------------------------------------------------------
 

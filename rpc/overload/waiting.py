@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from holdfast.errors import UnavailableError
+from holdfast.common.leader_change import stopping_error
 
 
 class Rate:
@@ -70,4 +70,4 @@ class WaitingRoom:
     def check_open(self) -> None:
         """Raise ``UnavailableError`` if the broker is stopping."""
         if self._closed.is_set():
-            raise UnavailableError("the broker is stopping; use another one")
+            raise stopping_error()

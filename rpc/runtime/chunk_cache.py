@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TypeVar
 
+from holdfast.common.leader_change import stopping_error
 from holdfast.common.log_limit import LogLimit
 from holdfast.errors import HoldfastError, StorageError, UnavailableError
 from holdfast.storage import archive
@@ -212,7 +213,7 @@ class ChunkCache:
             return self._fail(chunk, error)
         except asyncio.CancelledError:
             # Only ``close`` cancels a fetch. Its readers must get an error that they can retry.
-            return UnavailableError("the broker is stopping; use another one")
+            return stopping_error()
         finally:
             del self._fetches[chunk]
         if self._last_failure[0] == chunk:

@@ -11,7 +11,8 @@ from contextlib import asynccontextmanager, contextmanager
 from holdfast.cluster.delivery.group.live_group import LiveGroup
 from holdfast.cluster.delivery.group.send.workload import Workload
 from holdfast.cluster.results import Progress, Role
-from holdfast.errors import HoldfastError, NotDeliveredError, UnavailableError
+from holdfast.common.leader_change import stopping_error
+from holdfast.errors import HoldfastError, NotDeliveredError
 from holdfast.rpc.forwarding.leader_channel import moved
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.topology import Topology
@@ -117,7 +118,7 @@ class Coordinator:
     def close(self) -> None:
         """End every session; clients are told to go to another broker."""
         self.closed = True
-        self._end(UnavailableError("the broker is stopping; use another one"))
+        self._end(stopping_error())
 
     def _on_progress(self, progress: Progress) -> None:
         if self.current is None:

@@ -19,7 +19,8 @@ from typing import TypeVar
 
 from holdfast.cluster.commands import op_head
 from holdfast.cluster.state.footprint import Footprint, may_scatter
-from holdfast.errors import HoldfastError, UnavailableError
+from holdfast.common.leader_change import stopping_error
+from holdfast.errors import HoldfastError
 from holdfast.rpc.runtime.chunk_cache import ChunkCache, is_running_on
 from holdfast.storage.archive import Missing, NotLoadedError
 from holdfast.storage.cold import ColdRead
@@ -200,5 +201,5 @@ class Loading:
                 logger.debug("a load of cold rows has failed: %s", error)
 
         if self._is_closed:
-            raise UnavailableError("the broker is stopping; use another one")
+            raise stopping_error()
         return self._loop.run_in_executor(threads, run)

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 
 from holdfast.cluster.compaction.reclaiming import Reclaiming
 from holdfast.cluster.names import check_name
-from holdfast.errors import FailedPreconditionError, OverloadedError, UnavailableError
+from holdfast.common.leader_change import stopping_error
+from holdfast.errors import FailedPreconditionError, OverloadedError
 from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.access.rules import on_topic
 from holdfast.rpc.features.compaction.engine import Compactor, Tally
@@ -74,7 +75,7 @@ class CompactionService(Service):
         if task.done() and (task.cancelled() or task.exception() is not None):
             self._passes.pop(key, None)
             if task.cancelled():
-                raise UnavailableError("the broker is stopping; use another one")
+                raise stopping_error()
             task.result()
         return topics_pb2.CompactTopicResponse(
             done=task.done(),

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 import grpc
 
 from holdfast.cluster.results import Completed
+from holdfast.common.leader_change import stopping_error
 from holdfast.common.priorities import Priority, priority_of
 from holdfast.errors import (
     FailedPreconditionError,
@@ -22,7 +23,6 @@ from holdfast.errors import (
     OverloadedError,
     RecordTooLargeError,
     SequenceGapError,
-    UnavailableError,
 )
 from holdfast.rpc.access.rules import Free
 from holdfast.rpc.node.bridge import unwrap
@@ -192,7 +192,7 @@ class PublishService(Service):
                     response.reserve_first = True
                 yield response.SerializeToString()
             if stream.closing:
-                raise UnavailableError("the broker is stopping; use another one")
+                raise stopping_error()
             await reader
         except Exception as error:  # noqa: BLE001  (reported to the caller as a status)
             await abort(context, error)
