@@ -15,6 +15,7 @@ from django.db import Error, connections, transaction
 from django.test import TestCase
 
 from holdfast.client.model.clock import Clock
+from holdfast.common.topic_patterns import is_pattern
 from holdfast.errors import FailedPreconditionError
 from holdfast.integrations.django import project
 from holdfast.integrations.django.backends import BACKEND_MODULE, backends
@@ -80,7 +81,7 @@ def _check_handlers() -> None:
     known = {each.name for each in bus.topics()} | {each.options.dead_letter for each in bus.handlers}
     for handler in bus.handlers:
         for topic in set(handler.options.topics) - known:
-            if "*" not in topic and "?" not in topic:
+            if not is_pattern(topic):
                 text = "%s reads topic %r, which %s lacks. That is right only if another service owns it"
                 logger.warning(text, handler.name, topic, setup)
 

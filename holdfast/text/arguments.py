@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from datetime import datetime
 from typing import Literal, TypeVar
 
+from holdfast.common.topic_patterns import is_pattern
 from holdfast.errors import InvalidArgumentError
 from holdfast.text.positions import parse_position
 from holdfast.text.time_text import moment
@@ -47,4 +48,4 @@ def read_position(
 
 def is_merged(topic: str | Sequence[str]) -> bool:
     """Tell whether the first argument of a replay asks for the order of the log: a list or a pattern does."""
-    return not isinstance(topic, str) or "*" in topic or "?" in topic
+    return not isinstance(topic, str) or is_pattern(topic)

@@ -9,6 +9,7 @@ from holdfast.client.calls.base import Calls
 from holdfast.client.model.erasure import Erased
 from holdfast.client.model.inputs import Key, to_key
 from holdfast.client.model.times import Duration, to_seconds
+from holdfast.common.topic_patterns import is_pattern
 from holdfast.errors import DeadlineExceededError, InvalidArgumentError
 from holdfast.v1 import erasures_pb2 as pb
 from holdfast.v1.methods import Erasures
@@ -106,7 +107,7 @@ def erase_request(topics: str | Iterable[str], keys: Keys, erase_id: bytes) -> p
     for name in _each(topics):
         if not isinstance(name, str) or not name.isascii():
             raise InvalidArgumentError(f"{name!r} is no topic name or pattern", metadata={"field": "topics"})
-        (request.patterns if "*" in name or "?" in name else request.topics).append(name)
+        (request.patterns if is_pattern(name) else request.topics).append(name)
     request.keys.extend(to_key(key, "keys") for key in _each(keys))
     return request
 

@@ -34,6 +34,7 @@ from holdfast.client.transport.feature_level import check_position_level, check_
 from holdfast.common.backoff import doubled
 from holdfast.common.group_position import GroupPosition, as_group_position
 from holdfast.common.time_window import missed_in_words
+from holdfast.common.topic_patterns import is_pattern
 from holdfast.common.withdrawals import WITHDRAWN_RETURN
 from holdfast.conditions import Condition, KeyExpression
 from holdfast.errors import (
@@ -332,8 +333,7 @@ def set_route_request(
         dead_letter_topic="" if dead_letter is None else to_text(dead_letter, "dead_letter"),
     )
     for source in _names(topics, "topics"):
-        is_pattern = not {"*", "?"}.isdisjoint(source)
-        (definition.patterns if is_pattern else definition.topics).append(source)
+        (definition.patterns if is_pattern(source) else definition.topics).append(source)
     place, printed = _to_place(start, "start", now_us)
     return pb.SetRouteRequest(
         name=to_text(name, "name"), definition=definition, start=place, position=printed

@@ -45,6 +45,7 @@ from holdfast.client.publishing.transaction import Transaction
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import REAL
 from holdfast.common.feature_levels import ANY_LETTER_LIMIT, BLAME
+from holdfast.common.topic_patterns import is_pattern
 from holdfast.errors import (
     FailedPreconditionError,
     HoldfastError,
@@ -328,13 +329,13 @@ class Starter:
         Without one, return the defaults (0) if there is a pattern, and otherwise None.
         """
         for name in topics:
-            if "*" not in name and "?" not in name:
+            if not is_pattern(name):
                 try:
                     topic = await self.topic(name)
                 except UnknownTopicError:
                     continue
                 return topic.partitions, topic.max_record_bytes
-        return (0, 0) if any("*" in name or "?" in name for name in topics) else None
+        return (0, 0) if any(is_pattern(name) for name in topics) else None
 
 
 @asynccontextmanager

@@ -13,6 +13,7 @@ from holdfast.cluster.delivery.log.reading import PartitionRef, topic_deleted
 from holdfast.cluster.delivery.log.slices import Slice
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.group_definition import fits_pattern
+from holdfast.common.topic_patterns import is_pattern
 from holdfast.errors import LimitExceededError, NoLeaderError, UnknownTopicError
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.consume.decoding import BatchDecoder, add_records
@@ -308,7 +309,7 @@ def _sources(request: bus_pb2.ReplayMergedRequest) -> tuple[frozenset[str], list
             raise invalid(field, f"{field} is an offset, which belongs to one topic; use a cut or a time")
     if request.follow and request.HasField("end"):
         raise invalid("end", "a replay of several topics that follows has no end; leave out end or follow")
-    patterns = sorted({name for name in request.topics if "*" in name or "?" in name})
+    patterns = sorted({name for name in request.topics if is_pattern(name)})
     if not 0 < len(request.topics) <= MAX_NAMES or len(patterns) > MAX_PATTERNS:
         raise invalid("topics", f"name 1 to {MAX_NAMES} topics, of which up to {MAX_PATTERNS} are patterns")
     if not all(0 < len(name) <= _MAX_NAME_LENGTH for name in request.topics):

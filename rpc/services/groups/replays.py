@@ -19,6 +19,7 @@ from holdfast.cluster.state.replay_ops import check_can_replay, is_repeat
 from holdfast.cluster.state.replay_view import StoredReplay, find_replay, scan_replays, unknown_replay
 from holdfast.common.group_position import GroupPosition
 from holdfast.common.identities import Action
+from holdfast.common.topic_patterns import is_pattern
 from holdfast.conditions import Condition
 from holdfast.errors import OffsetOutOfRangeError
 from holdfast.rpc.access.audit import AuditEvent
@@ -247,7 +248,7 @@ def _checked(given: pb.ReplayDefinition) -> pb.ReplayDefinition:
     if given.where:
         # Compile the condition now, so that a syntax error is reported with its column.
         Condition(given.where)
-    patterns = {name for name in given.topics if "*" in name or "?" in name}
+    patterns = {name for name in given.topics if is_pattern(name)}
     names, kept_patterns = check_sources(set(given.topics) - patterns, patterns)
     _checked_rate(given.rate)
     checked = pb.ReplayDefinition()

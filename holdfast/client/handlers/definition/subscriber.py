@@ -40,6 +40,7 @@ from holdfast.client.model.retry import Retry
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.common.group_position import as_group_position
+from holdfast.common.topic_patterns import is_pattern
 from holdfast.conditions import Condition
 from holdfast.errors import InvalidArgumentError
 from holdfast.settings.group_rules import check_together
@@ -139,7 +140,7 @@ class Options:
         _require(self.classify is None or callable(self.classify), "classify", "must be a function")
         _require(self.decode is None or callable(self.decode), "decode", "must be a function")
         if self.exclude:
-            _require(any(map(_is_pattern, self.topics)), "exclude", "needs a pattern, such as 'orders.*'")
+            _require(any(map(is_pattern, self.topics)), "exclude", "needs a pattern, such as 'orders.*'")
         _check_hook("around", self.around, "the Context of the call")
         _check_hook("on_assigned", self.on_assigned, "the list of (topic, partition)")
         _check_hook("on_revoked", self.on_revoked, "the list of (topic, partition)")
@@ -246,8 +247,8 @@ class Options:
             InvalidArgumentError: ``start`` is no place to start at, or ``where`` is no condition.
         """
         sources = {
-            "topics": [topic for topic in self.topics if not _is_pattern(topic)],
-            "patterns": [topic for topic in self.topics if _is_pattern(topic)],
+            "topics": [topic for topic in self.topics if not is_pattern(topic)],
+            "patterns": [topic for topic in self.topics if is_pattern(topic)],
             "exclude": self.exclude or None,
         }
         return definition_message(settings_in(self) | sources, now_us)
@@ -591,10 +592,6 @@ def check_manager(field: str, function: Callable[..., Any] | None, *, plain: str
 
 def _is_name(name: object) -> bool:
     return isinstance(name, str) and bool(name)
-
-
-def _is_pattern(topic: str) -> bool:
-    return "*" in topic or "?" in topic
 
 
 def _is_count(number: object, most: int = _MAX_CONCURRENCY) -> bool:
