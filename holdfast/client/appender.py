@@ -25,7 +25,7 @@ from holdfast.client.publishing.batches import TURNS
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import from_rpc, is_from_broker, is_timeout, is_uncertain
-from holdfast.client.transport.slow_link import Timeouts, is_large
+from holdfast.client.transport.slow_link import SLOW_LINK_ADVICE, Timeouts, is_large
 from holdfast.client.transport.turns import takes_turns
 from holdfast.codec.batch_limits import MAX_KEYED_RECORDS
 from holdfast.common.priorities import parse_priority
@@ -57,8 +57,6 @@ _SILENCE_SECONDS = 0.4
 _TRY_SECONDS = 15.0
 #: After Ctrl-C, the appender waits this long for the last answer, so that its count of records is exact.
 _LAST_ANSWER_SECONDS = 1.0
-
-_SLOW_LINK = "unless the brokers are down, a slow link needs a longer timeout"
 
 #: These errors blame one record. The other records of the request may be valid.
 _REFUSALS = (InvalidArgumentError, UnknownPartitionError)
@@ -354,7 +352,7 @@ class Appender:
             if loop.time() + delay >= until:
                 text = f"topic {self._topic}: no acknowledgement within {self._timeout:g} s: {cause.message}"
                 if is_silent and timeouts.count and is_large(size):
-                    text += f"; {human_bytes(size)} got no answer: {_SLOW_LINK}"
+                    text += f"; {human_bytes(size)} got no answer: {SLOW_LINK_ADVICE}"
                 raise DeadlineExceededError(text)
             await asyncio.sleep(delay)
 

@@ -15,7 +15,7 @@ from holdfast.client.model.times import Duration, to_seconds
 from holdfast.client.transport.connection import Tries
 from holdfast.client.transport.failures import from_result
 from holdfast.client.transport.feature_level import check_filter_level
-from holdfast.client.transport.slow_link import Timeouts
+from holdfast.client.transport.slow_link import SLOW_LINK_ADVICE, Timeouts
 from holdfast.errors import DeadlineExceededError, HoldfastError, InvalidArgumentError
 from holdfast.text.advice import group_pause_news
 from holdfast.v1 import bus_pb2
@@ -29,8 +29,7 @@ _T = TypeVar("_T")
 #: If a broker has not answered this long after the requested wait, the client tries another broker.
 _ANSWER_SECONDS = 4.0
 _LARGE_ANSWER = (
-    "an answer holds up to 256 KiB, or one larger record: unless the brokers are down, a slow link needs a "
-    "longer timeout, or a lower max_records"
+    f"an answer holds up to 256 KiB, or one larger record: {SLOW_LINK_ADVICE}, or a lower max_records"
 )
 
 

@@ -17,7 +17,7 @@ from holdfast.client.model.types import Batch
 from holdfast.client.transport.backoff import Backoff
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.endpoint import Endpoint
-from holdfast.client.transport.slow_link import Timeouts
+from holdfast.client.transport.slow_link import SLOW_LINK_ADVICE, Timeouts
 from holdfast.client.transport.stored import ReplayMessage
 from holdfast.common.log_limit import LogLimit
 from holdfast.common.time_window import event_window, missed_in_words
@@ -43,8 +43,7 @@ _SMALL_MESSAGE_BYTES = 256 << 10
 #: If the first records after a silence arrive within this time, the link was not the cause.
 _QUICK_SECONDS = 0.5
 _LARGE_MESSAGE = (
-    "a message holds up to 1 MiB and one more batch of its publisher's batch_bytes: unless the brokers are "
-    "down, a slow link needs a longer timeout"
+    f"a message holds up to 1 MiB and one more batch of its publisher's batch_bytes: {SLOW_LINK_ADVICE}"
 )
 #: A replay with ``follow=True`` checks for a restore after this long without a message. Its broker may be
 #: left over from before the restore, and would then stay silent forever.

@@ -31,10 +31,8 @@ _HELD_SECONDS = 6.0
 _TURNS_SECONDS = 120.0
 
 #: The silence of one request cannot tell a slow link from a frozen broker, so the advice names both.
-_REMEDY = (
-    "unless the brokers are down, a slow link needs a longer timeout, or less data at once (for publishes, "
-    "lower batch_bytes)"
-)
+SLOW_LINK_ADVICE = "unless the brokers are down, a slow link needs a longer timeout"
+_REMEDY = f"{SLOW_LINK_ADVICE}, or less data at once (for publishes, lower batch_bytes)"
 
 
 def is_large(size: int) -> bool:
