@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from holdfast.codec.batch_limits import MAX_DELAY_CHANGES
 from holdfast.common.feature_levels import WIDE_LIMITS
 
 UPGRADE_REMEDY = f"raise the limit with feature level {WIDE_LIMITS.level}: holdfast cluster upgrade"
@@ -93,7 +94,7 @@ class StateLimits:
     max_unlisted_bytes: int = 16 << 20
     max_delayed: int = 1_000_000
     max_delayed_bytes: int = 1 << 30
-    max_delay_changes: int = 4_096
+    max_delay_changes: int = MAX_DELAY_CHANGES
     max_schedules: int = 10_000
     max_erase_keys: int = 1_000
     max_running_erasures: int = 100

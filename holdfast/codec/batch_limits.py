@@ -8,6 +8,8 @@ from dataclasses import dataclass
 #: key can change a page of their data files, and they write all pages of a call in one commit, during which
 #: they send no heartbeats.
 MAX_KEYED_RECORDS = 250
+#: One transaction delays or cancels at most this many records. This is a replicated rule, and never changes.
+MAX_DELAY_CHANGES = 4_096
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from holdfast import GroupDefinition, Retry, SyncClient, TopicInfo, connect_sync
+from holdfast.codec.batch_limits import MAX_DELAY_CHANGES
 from holdfast.errors import (
     ConfigurationError,
     FailedPreconditionError,
@@ -22,6 +23,7 @@ from holdfast.errors import (
     UnknownTopicError,
 )
 from holdfast.records import DEFAULT_LIMITS
+from holdfast.settings.groups import MAX_UNACKED
 from holdfast.text.durations import parse_duration_us
 
 logger = logging.getLogger("holdfast.integrations")
@@ -30,10 +32,6 @@ _ATTEMPTS = 10
 _RETENTION = timedelta(days=14)
 #: The seconds between two checks of a queue by one publisher.
 _CHECK_SECONDS = 60.0
-#: At most this many later tasks can overtake a running task. The value is the highest that brokers allow.
-_MAX_UNACKED = 200_000
-#: One transaction can cancel this many delayed records.
-_MAX_CANCELS = 4096
 #: These names, after the prefix, are reserved for the adapters' own topics, so no queue may use them.
 _RESERVED = re.compile(r"dead|bindings|exchange\..*")
 
@@ -155,9 +153,9 @@ class TaskQueues:
 
     def cancel(self, topic: str, task_ids: Sequence[str]) -> None:
         """Remove those of these tasks that are not due yet."""
-        for first in range(0, len(task_ids), _MAX_CANCELS):
+        for first in range(0, len(task_ids), MAX_DELAY_CHANGES):
             with self.bus.transaction() as transaction:
-                for task_id in task_ids[first : first + _MAX_CANCELS]:
+                for task_id in task_ids[first : first + MAX_DELAY_CHANGES]:
                     transaction.cancel_delayed(topic, valid_name(task_id))
 
     def _apply_attempts(self, name: str) -> None:
@@ -182,7 +180,8 @@ class TaskQueues:
             ordering="none",
             retry=Retry(attempts=self.options.attempts or _ATTEMPTS),
             dead_letter=self.dead_letter,
-            max_unacked=_MAX_UNACKED,
+            # This many later tasks can overtake a running task, so take the most that brokers allow.
+            max_unacked=MAX_UNACKED,
         )
         # A process with other options may have created the group in the meantime.
         with suppress(GroupConflictError):
