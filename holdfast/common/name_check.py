@@ -41,6 +41,11 @@ class NameCheck:
         return failed and f"the DNS lookup failed for {failed}: check the name and the name servers"
 
 
+def lookup_failure(error: UnicodeError | OSError) -> str:
+    """Return the reason for a failed DNS lookup, from the error that ``getaddrinfo`` has raised."""
+    return "it is no valid host name" if isinstance(error, UnicodeError) else error.strerror or str(error)
+
+
 def _is_name(host: str) -> bool:
     return ":" not in host and not host.replace(".", "").isdigit()
 
@@ -48,8 +53,6 @@ def _is_name(host: str) -> bool:
 def _failure_of(host: str) -> str:
     try:
         socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except UnicodeError:
-        return "it is no valid host name"
-    except OSError as error:
-        return error.strerror or str(error)
+    except (UnicodeError, OSError) as error:
+        return lookup_failure(error)
     return ""

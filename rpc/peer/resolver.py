@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from holdfast.common.log_limit import LogLimit
+from holdfast.common.name_check import lookup_failure
 
 logger = logging.getLogger(__name__)
 
@@ -141,10 +142,10 @@ def _resolve(host: str, port: int) -> tuple[list[Address] | None, str]:
     """Return a name's addresses, or None if DNS gave no answer, and the reason for a failure."""
     try:
         answers = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except UnicodeError:
-        return [], "it is no valid host name"
+    except UnicodeError as error:
+        return [], lookup_failure(error)
     except OSError as error:
-        return [] if error.errno == socket.EAI_NONAME else None, error.strerror or str(error)
+        return [] if error.errno == socket.EAI_NONAME else None, lookup_failure(error)
     return [(int(family), tuple(at)) for family, _, _, _, at in answers], ""
 
 
