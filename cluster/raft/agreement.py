@@ -232,7 +232,7 @@ class Agreement:
         core.divergence = f"{found}, so it serves no clients: {MOVE_ASIDE}"
         core.damage = core.damage or DAMAGE_FOUND
         core.needs_tick, self.difference = True, ""
-        # The advice follows when the node knows whether the others need it.
+        # Log the cure later: it depends on whether the other brokers need this one for their majority.
         logger.error("%s, at or before log entry %d; it serves no clients", found, index)
 
     def _report(self, difference: str, index: int) -> None:

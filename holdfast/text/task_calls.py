@@ -8,7 +8,7 @@ import msgspec
 
 from holdfast.text.plain_text import preview
 
-#: Larger arguments of Django's tasks are shown as the beginning of their JSON, so that decoding is bounded.
+#: Decode a Django task's arguments only up to this size. Beyond it, show the start of their JSON.
 _DECODED_BYTES = 4 << 10
 #: A task's name and its arguments are each cut to this many characters.
 _CHARACTERS = 1_000

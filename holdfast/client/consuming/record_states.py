@@ -119,8 +119,9 @@ class PartitionState:
     seek_generation: int | None = None
     #: The number of the last delivery before the last seek.
     sought_at: int = 0
-    #: The unanswered nacks by offset, if the group is ordered by partition. The broker sent later records
-    #: before it knew of the failure, so they are dropped until the nack is answered or its record returns.
+    #: If the group is ordered by partition, these nacks await the broker's answer, by offset. Meanwhile the
+    #: partition's later records are dropped, because the broker sent them before it knew of the failure. A
+    #: nack is also removed when its record returns.
     failed: dict[int, object] = field(default_factory=dict)
 
     def predates_seek(self, ticket: Ticket) -> bool:

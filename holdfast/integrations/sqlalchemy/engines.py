@@ -31,7 +31,7 @@ def connect_anew(engine: Engine) -> Connection:
         # `Engine.connect` does the same. It fires `handle_error`, where programs renew their credentials.
         Connection._handle_dbapi_exception_noconnection(error, engine.dialect, engine)
     connection = Connection(engine, opened)
-    # The pool keeps no connection that is returned to it.
+    # Close the connection when it is returned, so that this private pool stays empty.
     event.listen(pool, "checkin", lambda _, entry: entry.close())
     return connection
 
