@@ -10,7 +10,6 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, ClassVar
 
-from holdfast.chaos import released
 from holdfast.chaos.drills.load import LoadPlan
 from holdfast.chaos.drills.night import loop_times
 from holdfast.chaos.drills.night.figures import Figures
@@ -53,11 +52,10 @@ class BadNight(Drill):
     def unable(self, target: Target) -> str:
         if Security.shared():
             return "the drill cannot sign in to the console of a secure cluster"
-        try:
-            self._release = read_release(os.environ, "DRILL_CLIENTS_OF")
-        except released.MissingReleaseError as error:
-            return str(error)
         return super().unable(target)
+
+    def find_releases(self) -> None:
+        self._release = read_release(os.environ, "DRILL_CLIENTS_OF")
 
     @asynccontextmanager
     async def around(self, target: Target) -> AsyncIterator[None]:

@@ -51,12 +51,11 @@ class ColdData(Drill):
         self._confinements: dict[str, Confinement] = {}
 
     def unable(self, target: Target) -> str:
-        if self._options.release:
-            try:
-                released.source(self._options.release)
-            except released.MissingReleaseError as error:
-                return str(error)
         return super().unable(target) if sys.platform == "linux" else "only Linux can evict a file's pages"
+
+    def find_releases(self) -> None:
+        if self._options.release:
+            released.source(self._options.release)
 
     @asynccontextmanager
     async def around(self, target: Target) -> AsyncIterator[None]:

@@ -10,7 +10,7 @@ from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from typing import NamedTuple
 
-from holdfast.chaos import disk, released
+from holdfast.chaos import disk
 from holdfast.chaos.checker.history import Violation
 from holdfast.chaos.drills.curves import Curve
 from holdfast.chaos.drills.fleet_outage import outage
@@ -113,14 +113,11 @@ class FleetDrill(Drill):
         self._periods: dict[str, tuple[float, float]] = {}
 
     def unable(self, target: Target) -> str:
-        try:
-            self._brokers_of, self._clients_of = (
-                read_release(os.environ, "DRILL_BROKERS_OF"),
-                read_release(os.environ, "DRILL_CLIENTS_OF"),
-            )
-        except released.MissingReleaseError as error:
-            return str(error)
         return super().unable(target) or (disk.missing() if self._iops else "") or ""
+
+    def find_releases(self) -> None:
+        self._brokers_of = read_release(os.environ, "DRILL_BROKERS_OF")
+        self._clients_of = read_release(os.environ, "DRILL_CLIENTS_OF")
 
     @asynccontextmanager
     async def around(self, target: Target) -> AsyncIterator[None]:

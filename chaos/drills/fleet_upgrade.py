@@ -56,12 +56,8 @@ class FleetUpgrade(Drill):
         self._rate = read_number(os.environ, "DRILL_RATE", _RATE, 1)
         self._old_level = read_number(os.environ, "DRILL_LEVEL", _LAST_LEVEL, _LEVEL_OF_1_1, _LAST_LEVEL)
 
-    def unable(self, target: Target) -> str:
-        try:
-            self._old = released.source(released.OF_LEVEL[self._old_level])
-        except released.MissingReleaseError as error:
-            return str(error)
-        return super().unable(target)
+    def find_releases(self) -> None:
+        self._old = released.source(released.OF_LEVEL[self._old_level])
 
     @asynccontextmanager
     async def around(self, target: Target) -> AsyncIterator[None]:

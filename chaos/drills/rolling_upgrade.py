@@ -18,15 +18,10 @@ class RollingUpgrade(Drill):
     needs = frozenset({"processes"})
 
     def unable(self, target: Target) -> str:
-        why = super().unable(target)
-        if not why and Security.shared():
-            why = "the first release knows no certificates"
-        if not why:
-            try:
-                released.source()
-            except released.MissingReleaseError as error:
-                why = str(error)
-        return why
+        return "the first release knows no certificates" if Security.shared() else super().unable(target)
+
+    def find_releases(self) -> None:
+        released.source()
 
     @asynccontextmanager
     async def around(self, target: Target) -> AsyncIterator[None]:

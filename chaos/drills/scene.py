@@ -20,6 +20,7 @@ from holdfast.chaos.checker.history import Fault, History, Violation
 from holdfast.chaos.drills.curves import Curve
 from holdfast.chaos.drills.load import GROUP, Load, LoadPlan
 from holdfast.chaos.drills.progress import Progress
+from holdfast.chaos.released import MissingReleaseError
 from holdfast.errors import DeadlineExceededError
 from holdfast.v1 import cluster_pb2
 
@@ -126,8 +127,19 @@ class Drill:
 
         Called on the target it would run against, not started yet.
         """
+        try:
+            self.find_releases()
+        except MissingReleaseError as error:
+            return str(error)
         missing = sorted(self.needs - target.capabilities)
         return f"target {target.kind} lacks here: {', '.join(missing)}" if missing else ""
+
+    def find_releases(self) -> None:
+        """Look up the trees of the older releases that the drill runs, if there are any.
+
+        Raises:
+            MissingReleaseError: this checkout lacks one of them.
+        """
 
     @asynccontextmanager
     async def around(self, target: Target) -> AsyncIterator[None]:
