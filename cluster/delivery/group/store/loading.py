@@ -28,6 +28,7 @@ from holdfast.cluster.delivery.log.group_rows import (
 from holdfast.cluster.delivery.log.keys import PartitionKey
 from holdfast.cluster.delivery.partition.limiter import UNLIMITED, Limiter
 from holdfast.cluster.delivery.settling.settling import Settling
+from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.levels import FIRST
 from holdfast.cluster.names import replay_of
 from holdfast.cluster.results import GroupChange, NamedRecords
@@ -41,6 +42,7 @@ from holdfast.errors import (
 )
 from holdfast.storage import flow_keys, groups, retries
 from holdfast.storage.bits import CHUNK_BITS
+from holdfast.storage.flows import FlowRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2
@@ -184,7 +186,11 @@ class Loading:
                     found = error
                 found = self._take_replay(reader, rows, found, now)
             topics = {} if isinstance(found, HoldfastError) else found
-            state.outdated = self._rebuild_reason(rows) or self._read_retries(reader, rows, topics)
+            flows = {} if rows is None else {key: row for key, row in rows.flows.items() if key[0] in topics}
+            definition = (rows and rows.definition) or state.definition
+            state.outdated = self._rebuild_reason(flows, definition)
+            if not state.outdated:
+                self._read_retries(reader, flows, definition)
             if self._loader.has_steps and self._began is None:
                 self._began = now
             if state.outdated or self._loader.has_steps:
@@ -220,25 +226,29 @@ class Loading:
             self._admission.close(state.broken)
         state.rebalance_due = True
 
-    def _read_retries(self, reader: Reader, rows: GroupRows | None, topics: dict[int, TopicRow]) -> str:
-        """Begin to read the retries that the leader lacks, and name those that may have changed.
+    def _kept_fences(self, definition: Definition) -> dict[PartitionKey, int]:
+        """Return the fences of the open partitions whose flows can serve under a definition."""
+        # A flow cannot change its ordering, so with another one all partitions are opened anew.
+        kept = self.state.partitions if definition.ordering == self.state.definition.ordering else ()
+        return {each.key: each.flow.fence for each in kept}
 
-        Returns:
-            The reason for a rebuild, if a group that may have members would need several steps.
-        """
-        state, most = self.state, self.state.context.settings.retries_per_step
-        flows = {} if rows is None else {key: row for key, row in rows.flows.items() if key[0] in topics}
-        definition = (rows and rows.definition) or state.definition
+    def _has_many_retries(self, flows: dict[PartitionKey, FlowRow], definition: Definition) -> bool:
+        """Tell whether an open group would need several steps to read the retries that the leader lacks."""
+        fences = self._kept_fences(definition)
+        # Partitions with a new fence do not count, because a seek leaves retries in at most one of them.
+        count = sum(row.retrying for key, row in flows.items() if self._wants_retries or key not in fences)
+        return count > self.state.context.settings.retries_per_step
+
+    def _read_retries(
+        self, reader: Reader, flows: dict[PartitionKey, FlowRow], definition: Definition
+    ) -> None:
+        """Begin to read the retries that the leader lacks, and name those that may have changed."""
+        state = self.state
         if not state.defined:
             self._loader.plan(flows, definition)
             self._step(reader)
-            return ""
-        # A flow cannot change its ordering, so with another one all partitions are opened anew.
-        kept = state.partitions if definition.ordering == state.definition.ordering else ()
-        fences = {each.key: each.flow.fence for each in kept}
-        # Partitions with a new fence do not count, because a seek leaves retries in at most one of them.
-        if sum(row.retrying for key, row in flows.items() if self._wants_retries or key not in fences) > most:
-            return "has many retries to load"
+            return
+        fences = self._kept_fences(definition)
         self._loader.plan(
             {key: row for key, row in flows.items() if fences.get(key) != row.fence}, definition
         )
@@ -251,7 +261,6 @@ class Loading:
         if Kind.SETTLE in self._outcomes and self._settling.in_flight is not None:
             for charge in self._settling.in_flight.charges:
                 self._name(charge.key, (charge.offset,))
-        return ""
 
     def _end_steps(self, loaded: Iterable[LoadedFlow], now: float) -> float:
         """Begin the members' time to return after a load in steps, and return the seconds that it took."""
@@ -294,18 +303,20 @@ class Loading:
         """Tell whether the group is in memory only, although no broker of release 0.1 can lead any more."""
         return self.state.unstored is not None and self.state.context.level() > FIRST
 
-    def _rebuild_reason(self, rows: GroupRows | None) -> str:
+    def _rebuild_reason(self, flows: dict[PartitionKey, FlowRow], definition: Definition) -> str:
         """Return the change for which the group has to be rebuilt, or an empty string."""
         state = self.state
         if self._can_be_stored:
             return "is stored from now on, because the feature level has risen"
         known = state.defined and len(state.partitions.by_key) > 0
-        wanted = None if rows is None else rows.definition
-        if known and wanted is not None and wanted.fair_by != state.definition.fair_by:
+        if known and definition.fair_by != state.definition.fair_by:
             return "has another fair_by now"
-        if known and wanted is not None and wanted.where != state.definition.where:
+        if known and definition.where != state.definition.where:
             # The new filter must be applied to the records that were already read ahead.
             return "has another filter now"
+        if state.defined and self._has_many_retries(flows, definition):
+            # An open group may have members, so it cannot load in steps.
+            return "has many retries to load"
         return ""
 
     def _read_group(self, reader: Reader) -> GroupRows | None:
