@@ -21,6 +21,7 @@ from holdfast.cluster.delivery.group.store.named_records import StoredRecords, r
 from holdfast.cluster.delivery.group.store.retry_loader import LoadedFlow, RetryLoader
 from holdfast.cluster.delivery.log.group_rows import (
     GroupRows,
+    StoredFlow,
     missing_topics,
     read_group,
     read_topics,
@@ -42,7 +43,6 @@ from holdfast.errors import (
 )
 from holdfast.storage import flow_keys, groups, retries
 from holdfast.storage.bits import CHUNK_BITS
-from holdfast.storage.flows import FlowRow
 from holdfast.storage.port import Reader
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2
@@ -232,7 +232,7 @@ class Loading:
         kept = self.state.partitions if definition.ordering == self.state.definition.ordering else ()
         return {each.key: each.flow.fence for each in kept}
 
-    def _has_many_retries(self, flows: dict[PartitionKey, FlowRow], definition: Definition) -> bool:
+    def _has_many_retries(self, flows: dict[PartitionKey, StoredFlow], definition: Definition) -> bool:
         """Tell whether an open group would need several steps to read the retries that the leader lacks."""
         fences = self._kept_fences(definition)
         # Partitions with a new fence do not count, because a seek leaves retries in at most one of them.
@@ -240,7 +240,7 @@ class Loading:
         return count > self.state.context.settings.retries_per_step
 
     def _read_retries(
-        self, reader: Reader, flows: dict[PartitionKey, FlowRow], definition: Definition
+        self, reader: Reader, flows: dict[PartitionKey, StoredFlow], definition: Definition
     ) -> None:
         """Begin to read the retries that the leader lacks, and name those that may have changed."""
         state = self.state
@@ -303,7 +303,7 @@ class Loading:
         """Tell whether the group is in memory only, although no broker of release 0.1 can lead any more."""
         return self.state.unstored is not None and self.state.context.level() > FIRST
 
-    def _rebuild_reason(self, flows: dict[PartitionKey, FlowRow], definition: Definition) -> str:
+    def _rebuild_reason(self, flows: dict[PartitionKey, StoredFlow], definition: Definition) -> str:
         """Return the change for which the group has to be rebuilt, or an empty string."""
         state = self.state
         if self._can_be_stored:
