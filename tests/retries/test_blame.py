@@ -190,7 +190,7 @@ def work(group, member):
         (NONE, 1, [64]),
         (NONE, 2, [16] * 4),
         (NONE, 3, [4] * 4 + [48]),
-        (NONE, 8, [1] * 4 + [60]),
+        (NONE, 10, [1] * 4 + [60]),
         (PARTITION, 2, [16] * 4),
         (PARTITION, 10, [1, 63]),
     ],

@@ -137,21 +137,22 @@ def test_the_search_for_the_guilty_record_does_not_wait():
     assert A not in group.start().handed
 
 
-def test_other_records_go_first_once_the_retries_of_two_suspects_have_crashed():
-    """Without the backoff, one record would have crashed as often, and the others would go first too."""
+@pytest.mark.parametrize(("backoff", "first"), [(1, 0), (WAIT, 1)])
+def test_other_records_go_before_a_suspect_that_has_waited_long(backoff, first):
     group = Crashes()
-    group.world.publish("t", 0, b"other")
-    for _ in range(6):
-        member = group.start()
-        while not member.handed:
-            member.beat()
-            group.world.advance(1)
-        member.disconnect()
-        group.world.advance(2)
-    assert [row.attempts for row in group.world.retries().values()] == [2, 2]
+    group.set_backoff(backoff)
+    group.crash(2)
     group.world.publish("t", 0, b"healthy")
-    group.world.advance(WAIT)
-    assert list(group.start().handed) == [("t", 0, 2)]
+    group.world.advance(backoff)
+    assert list(group.start().handed) == [("t", 0, first)]
+
+
+def test_a_backoff_is_no_downtime_that_a_new_member_would_make_up_for():
+    group = Crashes()
+    group.crash(2)
+    group.world.advance(WAIT - 10)
+    turns = group.start().session.holder.suspect_turns
+    assert not turns.rests(group.world.now + 11)
 
 
 def test_the_last_attempt_makes_a_dead_letter_at_once():

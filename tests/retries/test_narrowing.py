@@ -13,6 +13,7 @@ import statistics
 import pytest
 
 from holdfast import Record, Retry, subscriber
+from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
 from holdfast.testing import TestBus
 
 ATTEMPTS = 3
@@ -102,10 +103,24 @@ KINDS = {
 @pytest.mark.parametrize("options", KINDS.values(), ids=KINDS)
 async def test_kills_slow_a_healthy_worker_within_the_bounds(options, backoff):
     """This is the worst case: all records are lost, and all could have ended in one call's time."""
-    for kills, bound in {1: 2 * 1, 2: 2 * 4, 10: 2 * 9 + backoff}.items():
+    for kills, bound in {1: 2 * 1, 2: 2 * 4, 10: 2 * 9 + backoff if backoff else 2 * 8}.items():
         worker = Worker(rounds=1, seconds=(2, 2), **options)
         worker.backoff = backoff or None
         assert await worker.run(kills) < bound + 0.5, kills
+
+
+async def test_one_record_pauses_the_process_although_several_wait_for_their_backoffs(monkeypatch):
+    sent, add = [], SuspectSearch.add
+
+    def noting(search, holder, suspect, *times):
+        sent.append((holder, suspect.width))
+        add(search, holder, suspect, *times)
+
+    monkeypatch.setattr(SuspectSearch, "add", noting)
+    worker = Worker(rounds=1, seconds=(2, 2), concurrency=16)
+    worker.backoff = 100
+    await worker.run(kills=10)
+    assert [width for holder, width in sent if holder is sent[-1][0]].count(0) == 1
 
 
 @pytest.mark.parametrize("ordering", ["none", "key"])

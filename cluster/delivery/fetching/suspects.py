@@ -155,7 +155,8 @@ class SuspectSearch:
 
     def _width(self, row: Retry) -> int:
         """Return a suspect's width, in view of the suspects that were settled since its loss."""
-        passed = min((width for width, at in self._passed.items() if at >= row.due_us), default=_UNLIMITED)
+        lost_us = row.stored_due_us
+        passed = min((width for width, at in self._passed.items() if at >= lost_us), default=_UNLIMITED)
         if not (row.width or passed):
             # Width 0 pauses the member's whole process. Since this record was lost, another suspect has run
             # that way without a crash. So use width 1, which runs this record alone but without the pause.

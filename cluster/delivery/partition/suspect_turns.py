@@ -10,10 +10,12 @@ from holdfast.cluster.delivery.partition.retrying import Retry
 #: After a slow suspect, other records go first for a time between these bounds, in seconds. Quicker suspects
 #: follow each other at once.
 _MIN_REST, _MAX_REST = 10.0, 600.0
-#: Suspects go before other records until this many of their retries have failed. After that, other records go
-#: first for a while after each crash, so that repeated crashes do not starve them. The retries of all
-#: suspects add up, because one suspect crashes a member while another waits for its backoff.
-_FAILED_RETRIES = 2
+#: A suspect goes before other records until it has failed this often. After that, other records go first for
+#: a while after each crash, so that repeated crashes do not starve them.
+_KILLS = 3
+#: During a backoff of more than this many microseconds, further records become suspects. Each of them would
+#: go first as often, so other records go first from the first such backoff on.
+_LONG_BACKOFF_US = 3_000_000
 
 
 @dataclass(slots=True)
@@ -29,18 +31,20 @@ class SuspectTurns:
     _until: float = 0.0
 
     def rest_after_crashes(self, suspects: Iterable[Retry], stamp_us: int, now: float) -> float:
-        """Rest for the downtime if these suspects keep killing members; return the seconds, or 0.
+        """Rest for the downtime if one of these suspects keeps killing members; return the seconds, or 0.
 
-        Members that live shorter than a rest would never get those records. So the last crash counts only
-        for a while, which each failed retry makes four times as long.
+        Members that live shorter than a rest would never get that record. So its last crash counts only
+        for a while, which each attempt makes four times as long. The record's backoff is no downtime.
         """
-        killers = [row for row in suspects if row.attempts and not row.width]
-        if (failed := sum(row.attempts - 1 for row in killers)) < _FAILED_RETRIES:
+        downtimes = [
+            seconds
+            for row in suspects
+            if not row.width and (row.attempts >= _KILLS or row.due_us - row.stored_due_us > _LONG_BACKOFF_US)
+            if (seconds := (stamp_us - row.due_us) / 1_000_000) < _MIN_REST * 4 ** min(row.attempts - 1, 8)
+        ]
+        if not downtimes:
             return 0.0
-        downtime = (stamp_us - max(row.stored_due_us for row in killers)) / 1_000_000
-        if downtime >= _MIN_REST * 4 ** min(failed, 8):
-            return 0.0
-        self._rest(downtime, now)
+        self._rest(min(downtimes), now)
         return self._until - now
 
     def _rest(self, seconds: float, now: float) -> None:
