@@ -18,6 +18,8 @@ class Limits(NamedTuple):
     interval: float = 0.0
     tenant_interval: float = 0.0
     tenant_concurrency: int = UNLIMITED
+    #: The group is a replay with ``max_lease``, which a record would exceed while it waits behind live ones.
+    is_timed_replay: bool = False
 
     def is_stricter_than(self, other: Limits) -> bool:
         """Tell whether these limits may hold back a record that the others let through."""
@@ -26,6 +28,7 @@ class Limits(NamedTuple):
             or self.interval > other.interval
             or self.tenant_interval > other.tenant_interval
             or self.tenant_concurrency < other.tenant_concurrency
+            or self.is_timed_replay > other.is_timed_replay
         )
 
 

@@ -120,7 +120,11 @@ class GroupState:
         whole.redefine(Rate.of(live.rate_limit, live.rate_limit_seconds))
         self.partitions.limits.redefine(live)
         self.limits = Limits(
-            self.is_paused, whole.rate.interval, tenants.rate.interval, tenants.concurrency or UNLIMITED
+            self.is_paused,
+            whole.rate.interval,
+            tenants.rate.interval,
+            tenants.concurrency or UNLIMITED,
+            is_timed_replay=self.replay is not None and live.max_lease_ms > 0,
         )
 
     def warn_members(self, notice: bus_pb2.Notice) -> None:
