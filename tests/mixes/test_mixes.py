@@ -132,6 +132,8 @@ FOUND = {
     "tenant_rate=10/m keeps=pausing",
     "a replay takes a live record's refund": "55119010073 ordering=key batch=30 max_wait=2 rate_limit=15/m "
     "on_replay=run workers=3 start_replay keeps=pausing",
+    "a replay is loaded before its group": "1263445160030 ordering=none max_lease=30 on_replay=function "
+    "workers=2 leader_dies=before tiny_steps start_replay pause_group parked",
     "a new filter resets a replay's rate": "1 replay.rate=0.125 recall=filter",
     "a rate hides a free slot": "16 ordering=key concurrency=1 prefetch=120 max_lease=30 fair_by=key "
     "rate_limit=15/m hangs ignores_cancel=hangs",

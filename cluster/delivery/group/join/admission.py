@@ -170,6 +170,7 @@ class MemberAdmission:
         session.welcomed = session.assignment_due = True
         self._silences.note_message(state.name, session.member)
         self._sending.spreading.note_free_slots(session)
+        self._sending.limits.note_free_slots(session)
         welcome = messages.welcome(
             session, state.definition, kept, state.created_us, state.before_workers, rival
         )

@@ -38,6 +38,8 @@ class GroupLimits:
         self._is_replay = self._tenants.claimant.is_replay
         self._claimants: dict[Session, Claimant] = {}
         self._shared.groups[state.name] = self._wake_freed
+        if not self._is_replay:
+            self._shared.awaits_live_members = lambda: not state.defined or state.gathering
 
     @property
     def _rates(self) -> tuple[Limiter, ...]:
@@ -84,6 +86,8 @@ class GroupLimits:
         if self._shared.groups[self._state.name] == self._wake_freed:
             del self._shared.groups[self._state.name]
             self._shared.replays.pop(self._state.name, None)
+            if not self._is_replay:
+                self._shared.awaits_live_members = lambda: False
         if not self._shared.groups:
             del self._state.context.shared_limits[live_group(self._state.name)]
 
@@ -190,6 +194,8 @@ class GroupLimits:
         if state.replay is not None and state.replay.is_paused:
             return 0
         if self._needs_free_slot(session):
+            if holder.beside is None and self._shared.awaits_live_members():
+                return 0  # A new leader does not know yet which slots the member's live records have.
             # Any record might run in a call of its own, so each counts as a slot.
             calls = holder.share.calls
             return (calls - holder.in_flight - holder.held_beside) * (holder.concurrency // calls)

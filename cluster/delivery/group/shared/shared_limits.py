@@ -44,6 +44,7 @@ class SharedLimits:
         groups: by the name of each such group, a function that wakes the members whose tenants may go on.
         holders: the holder of each member, by its id and whether the stream is that of the replay.
         awaits_slot: the replay's stream of each member whose slots are all taken.
+        awaits_live_members: tells whether the live group is being loaded, or waits for returning members.
     """
 
     def __init__(self) -> None:
@@ -52,6 +53,7 @@ class SharedLimits:
         self.groups: dict[str, Callable[[], None]] = {}
         self.holders: dict[tuple[str, bool], Holder] = {}
         self.awaits_slot: dict[str, Session] = {}
+        self.awaits_live_members: Callable[[], bool] = lambda: False
 
     @property
     def now(self) -> float:
