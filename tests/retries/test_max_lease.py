@@ -547,3 +547,23 @@ async def test_a_retry_stops_waiting_for_records_whose_topic_was_deleted(client,
     await client.delete_topic("u")
     await test.advance(30 * LONGEST)
     assert len(test.dead_letters("dead")) == 1
+
+
+async def test_a_new_limit_charges_no_replayed_record_that_waits_behind_live_ones(client, test):
+    attempts = []
+
+    async def handle(record: Record) -> None:
+        attempts.append(record.attempt)
+        await test.clock.sleep(1)
+
+    await client.create_topic("t", partitions=1)
+    test.include(subscriber("t", group="g", ordering="none", on_replay="run")(handle))
+    await client.publish_many("t", range(20))
+    await test.advance(30)
+    await client.publish_many("t", range(100))
+    await client.start_replay("r", "g", start="earliest")
+    await test.advance(3)
+    await client.put_group("g", replace((await client.group("g")).definition, max_lease=LONGEST))
+    await test.advance(200)
+    assert (await client.replay_info("r")).state == "done"
+    assert set(attempts) == {1}
