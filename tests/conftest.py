@@ -46,16 +46,16 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     pluginmanager.register(stalls)
     secure_mode.add_option(parser)
     parser.addoption("--cold", action="store_true", help="let each call to a broker find all records cold")
-    parser.addoption("--no-short-way", action="store_true", help="let each delivery in this process search")
+    parser.addoption("--no-fast-path", action="store_true", help="let each delivery in this process search")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     secure_mode.begin(config)
     if config.getoption("--cold"):
         config.pluginmanager.register(cold_mode.Plugin())
-    if config.getoption("--no-short-way"):
+    if config.getoption("--no-fast-path"):
         pytest.MonkeyPatch().setattr(
-            "holdfast.cluster.delivery.group.send.sending.Sending.is_simply_waiting", False
+            "holdfast.cluster.delivery.group.send.sending.Sending.can_take_fast_path", False
         )
 
 

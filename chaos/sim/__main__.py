@@ -17,8 +17,8 @@ from functools import partial
 from multiprocessing.pool import Pool
 from pathlib import Path
 
+from holdfast.chaos.sim.checks.fast_path import misses_fast_path
 from holdfast.chaos.sim.checks.group_loads import missed_actions
-from holdfast.chaos.sim.checks.short_ways import misses_short_way
 from holdfast.chaos.sim.plans.plan import GUESTS, LATEST_GUESTS, SCENARIOS, Plan
 from holdfast.chaos.sim.plans.planfile import read_plans, to_line
 from holdfast.chaos.sim.plans.planner import make_plan, with_guests
@@ -67,13 +67,13 @@ def main(arguments: list[str] | None = None) -> int:
     began = time.monotonic()
     virtual, done, broken = 0.0, 0, 0
     told = began
-    short_ways: list[int] = []
+    fast_deliveries: list[int] = []
     in_loads: list[tuple[Plan, dict[str, int]]] = []
     for plan, outcome in outcomes:
         done += 1
         virtual += outcome.virtual_s
         if "quiet" in plan.guests:
-            short_ways.append(outcome.short_ways)
+            fast_deliveries.append(outcome.fast_deliveries)
         in_loads.append((plan, outcome.in_loads))
         if outcome.violations:
             broken += len(outcome.violations)
@@ -93,9 +93,9 @@ def main(arguments: list[str] | None = None) -> int:
                 file=sys.stderr,
                 flush=True,
             )
-    if sabotage is NONE and misses_short_way(short_ways):
+    if sabotage is NONE and misses_fast_path(fast_deliveries):
         broken += 1
-        print(f"the quiet handlers of {len(short_ways)} runs never got a record by the short way")
+        print(f"the quiet handlers of {len(fast_deliveries)} runs never got a record by the fast path")
     if sabotage is NONE and (missed := missed_actions(in_loads)):
         broken += 1
         print(f"these actions never fell into a group's load in steps: {', '.join(missed)}")

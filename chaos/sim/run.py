@@ -15,6 +15,7 @@ from holdfast.chaos.checker.delivery_events import Conditions
 from holdfast.chaos.checker.history import Fault, History, Leader, Publish, Replica
 from holdfast.chaos.checker.history import Outcome as CallOutcome
 from holdfast.chaos.sim.checks.alarms import VERDICT_HEARTBEATS, differing_hashes, unplanted_alarms
+from holdfast.chaos.sim.checks.fast_path import counting_fast_deliveries
 from holdfast.chaos.sim.checks.group_loads import GroupLoads
 from holdfast.chaos.sim.checks.group_watch import GroupWatch
 from holdfast.chaos.sim.checks.groups_at_rest import read_group
@@ -24,7 +25,6 @@ from holdfast.chaos.sim.checks.load_watch import LoadWatch
 from holdfast.chaos.sim.checks.oracle import Oracle
 from holdfast.chaos.sim.checks.promises import violation
 from holdfast.chaos.sim.checks.replicas import Trims, differing_rows, read_replicas
-from holdfast.chaos.sim.checks.short_ways import counting_short_ways
 from holdfast.chaos.sim.checks.work_progress import WorkProgress
 from holdfast.chaos.sim.clients.archiving import ArchiveWatch
 from holdfast.chaos.sim.clients.compaction import read_twin
@@ -120,7 +120,7 @@ class Outcome:
             equal for equal seeds.
         summary: counts, for people.
         timeline: what happened, one note a line.
-        short_ways: how many deliveries the guest ``quiet`` got by the short way.
+        fast_deliveries: how many deliveries the guest ``quiet`` got by the fast path.
         in_loads: how often each action has fallen into a group's load in steps.
     """
 
@@ -130,7 +130,7 @@ class Outcome:
     trace: int
     summary: str
     timeline: str = field(repr=False)
-    short_ways: int
+    fast_deliveries: int
     in_loads: dict[str, int]
 
 
@@ -617,7 +617,7 @@ def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
         with (
             sabotage.planted(),
             reporting_hidden_errors(report),
-            counting_short_ways() as short_ways,
+            counting_fast_deliveries() as fast_deliveries,
             loads.counting(),
         ):
             try:
@@ -637,7 +637,7 @@ def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
             began.trace(),
             began.summary(),
             began.timeline.render(),
-            short_ways[Quiet.group],
+            fast_deliveries[Quiet.group],
             dict(+loads.counts),
         )
     finally:

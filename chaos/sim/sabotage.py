@@ -31,6 +31,7 @@ from holdfast.chaos.sim.bugs import (
     delivery_bugs,
     divergence_bugs,
     erasure_bugs,
+    fast_path_bugs,
     handler_bugs,
     load_bugs,
     loading_bugs,
@@ -43,7 +44,6 @@ from holdfast.chaos.sim.bugs import (
     restore_bugs,
     rollback_bugs,
     route_bugs,
-    short_way_bugs,
     slow_disk_bugs,
     timer_bugs,
 )
@@ -369,7 +369,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *patience_bugs.PLANTED,
                 *slow_disk_bugs.PLANTED,
                 *divergence_bugs.PLANTED,
-                *short_way_bugs.PLANTED,
+                *fast_path_bugs.PLANTED,
                 *loading_bugs.PLANTED,
             )
         ),

@@ -123,7 +123,7 @@ class _Sink:
             self._bridge.deliver(completed, progress)
             self._loop.call_soon(self._told)
         else:
-            # A broker applies a report on its running loop, and the short way reads that loop's clock.
+            # A broker applies a report on its running loop, and the fast path reads that loop's clock.
             outer = asyncio._get_running_loop()
             asyncio._set_running_loop(self._loop)
             try:

@@ -171,7 +171,7 @@ class LocalLink(Link):
                     self.receive(self._encode(session, batch))
         return some
 
-    def is_simply_waiting(self) -> bool:
+    def can_take_fast_path(self) -> bool:
         """Tell whether the member has taken all its messages; see ``WaitingStream``."""
         return not self._notified
 

@@ -46,7 +46,7 @@ def test_the_leader_stops_and_another_broker_serves_the_group(take):
 
 
 @pytest.mark.parametrize(
-    ("take", "way"), [(by_stream, "short_way"), (by_stream, "search"), (by_call, "search")]
+    ("take", "way"), [(by_stream, "fast_path"), (by_stream, "search"), (by_call, "search")]
 )
 def test_a_leader_that_cannot_read_a_partition_stops_and_its_consumer_goes_on(take, way, monkeypatch):
     stage = Stage(level=LATEST)
@@ -68,10 +68,10 @@ def test_a_leader_that_cannot_read_a_partition_stops_and_its_consumer_goes_on(ta
             waiting = asyncio.create_task(take(bus))
             await asyncio.sleep(1)
             live = stage.front.processes[damaged.node_id].services.node.groups.current.live
-            if way == "short_way":  # The short way meets the damage first, and must leave it to the search.
+            if way == "fast_path":  # The fast path meets the damage first, and must leave it to the search.
                 monkeypatch.setattr(tails, "read_slice", fetch_at_damage)
             else:
-                monkeypatch.setattr(Sending, "is_simply_waiting", False)
+                monkeypatch.setattr(Sending, "can_take_fast_path", False)
                 monkeypatch.setattr(live, "fetch", fetch_at_damage)
             await bus.publish("t", b"a")
             return [record.value for record in await waiting]

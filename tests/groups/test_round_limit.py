@@ -31,7 +31,7 @@ async def test_each_round_serves_the_next_few_and_skips_those_that_have_left():
 
 
 def fetches_beside_live_groups(monkeypatch, live, behind=12):
-    """Return how many waiting members fetch when one record goes the short way to some live groups."""
+    """Return how many waiting members fetch when one record takes the fast path to some live groups."""
     stage, calls = Stage(1, LATEST), []
     process = stage.program()
 
@@ -49,7 +49,7 @@ def fetches_beside_live_groups(monkeypatch, live, behind=12):
             # From here on, the round never ends and has no turn left.
             monkeypatch.setattr(RoundLimit, "take", lambda _: False)
             with monkeypatch.context() as patch:
-                patch.setattr(MemberSession, "is_simply_waiting", lambda _: False)
+                patch.setattr(MemberSession, "can_take_fast_path", lambda _: False)
                 await bus.publish("behind", b"")
                 await asyncio.sleep(0.1)
             assert not calls
@@ -67,7 +67,7 @@ def fetches_beside_live_groups(monkeypatch, live, behind=12):
 
 
 @pytest.mark.parametrize("live", [1, 5])
-def test_each_delivery_of_the_short_way_lets_one_waiting_member_fetch(monkeypatch, live):
+def test_each_delivery_of_the_fast_path_lets_one_waiting_member_fetch(monkeypatch, live):
     assert fetches_beside_live_groups(monkeypatch, live) == live
 
 

@@ -64,7 +64,7 @@ async def test_a_backlog_does_not_wait_for_records_beyond_the_prefetched_bytes(o
         assert sum(sizes) > 48 - 8
 
 
-async def test_a_batch_begins_when_the_short_way_fills_the_window():
+async def test_a_batch_begins_when_the_fast_path_fills_the_window():
     async with TestBus() as bus:
         sizes = handle(bus, ordering="partition", max_unacked=3)
         for _ in range(9):

@@ -82,7 +82,7 @@ class WatchedBus(TestBus):
 
         def watched_tail(session, tails):
             fetched = fetch_tail(session, tails)
-            history.short_ways += fetched is not None
+            history.fast_deliveries += fetched is not None
             return noted(session, fetched)
 
         live.fetch = lambda reader, session, room: noted(session, fetch(reader, session, room))

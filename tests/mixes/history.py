@@ -109,7 +109,7 @@ class History:
         events: the time and name of each action, crash and partition hook.
         unused: the drawn names that had no effect: actions without an object, and limits that never bound.
         deaf_kind: the kind of records whose calls ignore their cancellation at present.
-        short_ways: how many deliveries took the short way.
+        fast_deliveries: how many deliveries took the fast path.
         loads: counts the steps of loads, and the actions that fall into them.
     """
 
@@ -124,7 +124,7 @@ class History:
     violations: list[str] = field(default_factory=list)
     is_cured: bool = False
     deaf_kind: str | None = None
-    short_ways: int = 0
+    fast_deliveries: int = 0
     loads: GroupLoads = field(default_factory=GroupLoads)
 
     def require(self, holds, text):

@@ -459,9 +459,9 @@ class _Scenes:
         judge(history, Ending(letters, [it.value for it in bus.records(RESULTS)], replay))
 
     async def _quiet(self):
-        """Publish single records to waiting workers. A group with plain options must take the short way."""
+        """Publish single records to waiting workers. A group with plain options must take the fast path."""
         bus, history, mix = self._bus, self._history, self._mix
-        before = history.short_ways
+        before = history.fast_deliveries
 
         async def publish(kind, key):
             await self._publish([self._item(kind, key, topic="t.a")])
@@ -482,7 +482,8 @@ class _Scenes:
             history.require(len(history.deliveries) == sent, "pause: a waiting worker was sent a new record")
             await self._client.resume_group(GROUP)
             await self._drain()
-        history.require(history.short_ways > before or mix.has(*MAY_SEARCH), "short way: no record took it")
+        has_taken_it = history.fast_deliveries > before
+        history.require(has_taken_it or mix.has(*MAY_SEARCH), "fast path: no record took it")
 
     async def _drain(self):
         """Wait until the cured group and its replay have finished, and return the replay."""

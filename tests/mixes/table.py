@@ -188,7 +188,7 @@ VALUE_EXCLUDES = {"ordering=key": _UNLEASED}
 #: A mix that has a limit also lowers it, and reverts that change.
 LIMITS = ("rate_limit", "tenant_rate", "tenant_concurrency", "replay.rate")
 
-#: With one of these, every delivery may need a search. All other mixes must take the short way.
+#: With one of these, every delivery may need a search. All other mixes must take the fast path.
 MAY_SEARCH = ("semantics", "max_lease", "where", "fair_by", "rate_limit", "recall=filter", "keeps=erasing")
 
 #: Every run makes these calls, which change no delivery; see ``Operator.look``.

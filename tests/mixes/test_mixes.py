@@ -2,7 +2,7 @@
 
 import pytest
 
-from holdfast.chaos.sim.bugs import loading_bugs, recall_bugs, short_way_bugs
+from holdfast.chaos.sim.bugs import fast_path_bugs, loading_bugs, recall_bugs
 from holdfast.client.handlers.scheduling.recalled import RecalledJobs
 from holdfast.cluster.delivery.group.send.sending import Sending
 from holdfast.cluster.delivery.partition.flow_rows import FlowRows
@@ -249,9 +249,9 @@ async def test_the_check_finds_a_planted_bug_of_a_pause_or_a_recall(name, rule, 
         ("tail_ignores_options", "selection:", "1 where"),
     ],
 )
-async def test_the_check_finds_a_planted_bug_of_the_short_way(name, rule, text):
+async def test_the_check_finds_a_planted_bug_of_the_fast_path(name, rule, text):
     assert await violations(text) == []
-    with next(bug for bug in short_way_bugs.PLANTED if bug.name == name).planted():
+    with next(bug for bug in fast_path_bugs.PLANTED if bug.name == name).planted():
         assert rule in str(await violations(text))
 
 
@@ -290,10 +290,10 @@ async def test_the_check_finds_a_planted_bug_of_a_load(name, rule, text):
 
 
 @pytest.mark.parametrize("ordering", ["partition", "key", "none"])
-async def test_a_plain_mix_fails_unless_it_takes_the_short_way(monkeypatch, ordering):
+async def test_a_plain_mix_fails_unless_it_takes_the_fast_path(monkeypatch, ordering):
     assert await violations(f"1 ordering={ordering}") == []
-    monkeypatch.setattr(Sending, "is_simply_waiting", False)
-    assert "short way:" in str(await violations(f"1 ordering={ordering}"))
+    monkeypatch.setattr(Sending, "can_take_fast_path", False)
+    assert "fast path:" in str(await violations(f"1 ordering={ordering}"))
 
 
 async def test_the_check_finds_a_wait_that_succeeds_during_a_call(monkeypatch):

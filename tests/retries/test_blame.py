@@ -335,7 +335,7 @@ def test_a_handler_prefetches_few_lost_records(ordering, start, first):
 
 
 def test_a_member_that_dies_with_a_suspect_does_not_stay_reserved():
-    """Otherwise the other members would never again get a record by the short way."""
+    """Otherwise the other members would never again get a record by the fast path."""
     group = Group(attempts=3, records=1)
     members = [group.start() for _ in range(4)]
     for _ in range(3):

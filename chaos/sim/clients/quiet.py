@@ -1,4 +1,4 @@
-"""Simulates long-lived handlers that mostly wait, so that new records reach them by the short way."""
+"""Simulates long-lived handlers that mostly wait, so that new records reach them by the fast path."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from holdfast.chaos.sim.clients.crew import Crew
 
 
 class Quiet(Crew):
-    """Describes a group whose records come one or two at a time, and whose options permit the short way."""
+    """Describes a group whose records come one or two at a time, and whose options permit the fast path."""
 
     group = "quiet"
     topic, dead = "quiet", "quiet.dead"
@@ -24,7 +24,7 @@ class Quiet(Crew):
         self.semantics = "at_least_once"
         self.concurrency, self.prefetch = rng.choice((3, 10)), None
         self.longest = rng.choice((0.1, 1.0))
-        # Rare failures make a partition leave the short way, and return to it.
+        # Rare failures make a partition leave the fast path, and return to it.
         self.failing, self.rare = rng.choice((0.0, 0.03)), 100
 
     def draw_more(self, rng: random.Random, level: int) -> None:

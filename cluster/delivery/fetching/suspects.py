@@ -97,7 +97,7 @@ class SuspectSearch:
         return holder in self._held
 
     def remove(self, holder: Holder) -> None:
-        """Forget a member that has gone. Its reservation would keep the group from the short way."""
+        """Forget a member that has gone. Its reservation would keep the group from the fast path."""
         self.review(holder)
         if self.aside is holder:
             self.aside = None

@@ -51,7 +51,7 @@ class Flow(FlowRows):
         """Lease and pack records that have not failed, as many as the fetch takes."""
 
     @property
-    def is_simply_waiting(self) -> bool:
+    def can_take_fast_path(self) -> bool:
         """Tell whether the flow has delivered all records, and only an append can give it another."""
         is_undecided = self._transactions or self.unknown_keys or self.unjudged
         has_lost = self.lost_below > self.window.floor
@@ -59,7 +59,7 @@ class Flow(FlowRows):
 
     @abstractmethod
     def lease_tail(self, tail: Tail, holder: Holder, lease: int) -> bool:
-        """Lease all of the batch at the cursor, or return False. The flow must be simply waiting."""
+        """Lease all of the batch at the cursor, or return False. Check ``can_take_fast_path`` first."""
 
     @property
     def awaits_outcomes(self) -> bool:

@@ -30,7 +30,7 @@ class RunFlow(Flow):
         """Lease the run that ``front`` returned, or its first part, to ``holder``."""
 
     def lease_tail(self, tail: Tail, holder: Holder, lease: int) -> bool:
-        # The time matters only for retries, and a flow that is simply waiting has none.
+        # The time matters only for retries, and a flow on the fast path has none.
         if self.front(holder, stamp_us=0) != Run(tail.stored.first, None):
             return False
         self.hand_out_run(tail.stored.first, tail.stored.last + 1, holder, lease)

@@ -99,7 +99,7 @@ class MemberSession:
         self._alarm = Alarm(self._ring)
         self._waits_until = 0.0
         self._is_waiting = False
-        #: A delivery of the short way waits here for the stream's next step, and counts in ``egress``.
+        #: A delivery on the fast path waits here for the stream's next step, and counts in ``egress``.
         self._handed: _Handed | None = None
         self._handed_bytes = ExitStack()
         #: The acks that are applied only after the next delivery has been sent.
@@ -265,7 +265,7 @@ class MemberSession:
             elif session.ended is None:
                 await self._wait(sent_at + self._heartbeat_s)
 
-    def is_simply_waiting(self) -> bool:
+    def can_take_fast_path(self) -> bool:
         """Tell whether the stream has nothing else to send, and may send records now."""
         if not self._is_waiting or self._wake.is_set() or self._egress.full:
             return False

@@ -67,7 +67,7 @@ WANTED: dict[str, set[str]] = {
         "alone_at_once",
     },
     "the wrong record is blamed for a long call": {"wait_is_charged"},
-    "the short way": {"tail_ignores_key", "tail_ignores_options"},
+    "the fast path": {"tail_ignores_key", "tail_ignores_options"},
     "a load in steps": {"load_misses_change", "step_skips_row", "load_loses_claims"},
     "pauses": {"pause_keeps_prefetch", "pause_dies_with_leader"},
     "recalls": {"removal_not_recalled", "recall_unmarked"},

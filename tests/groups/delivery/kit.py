@@ -27,7 +27,7 @@ class Sleeper(Client):
     """A client that looks for records only when it is woken, as a broker's streams do."""
 
     woken = True
-    looks = short_ways = 0
+    looks = fast_deliveries = 0
 
     def join(self, hello: Hello) -> Session:
         self.woken = True
@@ -35,12 +35,12 @@ class Sleeper(Client):
         self.world.leader.attach(session, self)
         return session
 
-    def is_simply_waiting(self) -> bool:
+    def can_take_fast_path(self) -> bool:
         return not self.woken
 
     def hand(self, fetched) -> None:
         self.woken, self.session.unwritten = True, None
-        self.short_ways += 1
+        self.fast_deliveries += 1
         self._take(fetched)
 
     def wake(self) -> None:

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 
 from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.fetching.catch_up import CatchUp
+from holdfast.cluster.delivery.fetching.fast_path import tail_delivery
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.fetching.handout import Handout
 from holdfast.cluster.delivery.fetching.retry_turns import RetryTurns
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
-from holdfast.cluster.delivery.fetching.short_way import tail_delivery
 from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
 from holdfast.cluster.delivery.group.send.limits import GroupLimits
 from holdfast.cluster.delivery.group.send.skipping import Skipping
@@ -175,22 +175,22 @@ class Sending:
         """Queue an event of the scheduler until the fetch is over: flows must not change during it."""
         self._flow_events.append(event)
 
-    # -- the short way ------------------------------------------------------
+    # -- the fast path ------------------------------------------------------
 
     @property
-    def is_simply_waiting(self) -> bool:
+    def can_take_fast_path(self) -> bool:
         """Tell whether no option, limit, replay or suspect has a say in the group's next delivery."""
-        return self._state.permits_short_way and self.limits.is_off and self.search.is_idle
+        return self._state.permits_fast_path and self.limits.is_off and self.search.is_idle
 
     def waiting_member(self, key: PartitionKey) -> Session | None:
         """Return the member that an append would wake, if its search could find only the new records."""
         partition = self._state.partitions.get(key)
-        if partition is None or not (self.is_simply_waiting and partition.flow.is_simply_waiting):
+        if partition is None or not (self.can_take_fast_path and partition.flow.can_take_fast_path):
             return None
         session = self._notifications.first_to_wake(partition)
         if session is None or self.may_have(session):
             return None  # Older records may wait in another partition.
-        is_waiting = session.holder.is_simply_waiting(is_owner=self._state.owned)
+        is_waiting = session.holder.can_take_fast_path(is_owner=self._state.owned)
         return session if is_waiting and self._open_to(session, {key: partition}) else None
 
     def next_tail(self, session: Session, tails: TailReader, now: float) -> Fetched | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from holdfast.cluster.delivery.fetching.short_way import permits_short_way
+from holdfast.cluster.delivery.fetching.fast_path import permits_fast_path
 from holdfast.cluster.delivery.group.shared.context import GroupContext
 from holdfast.cluster.delivery.group.shared.partitions import GroupPartition, GroupPartitions
 from holdfast.cluster.delivery.group.shared.recent_calls import RecentCalls
@@ -33,7 +33,7 @@ class GroupState:
     Attributes:
         generation: the generation of the group's stored rows.
         defined: the group has a definition.
-        permits_short_way: no option of the definition needs a search for each delivery.
+        permits_fast_path: no option of the definition needs a search for each delivery.
         created_us, created_after: when the group was created, as a time and as a cut.
         before_workers: the former values of the options that workers have set, for the Welcome.
         implicit: the group was defined for members that sent no definition.
@@ -60,7 +60,7 @@ class GroupState:
         self.definition = Definition()
         #: If true, each partition has one owner, which alone is sent its records. ``redefine`` sets this.
         self.owned = self.definition.ordering == Ordering.PARTITION
-        self.defined = self.permits_short_way = False
+        self.defined = self.permits_fast_path = False
         self.created_us = self.created_after = 0
         self.before_workers: bus_pb2.GroupDefinition | None = None
         self.implicit = False
@@ -108,7 +108,7 @@ class GroupState:
     def redefine(self, definition: Definition) -> None:
         """Adopt a definition. A live group also applies its limits."""
         self.definition, self.owned = definition, definition.ordering == Ordering.PARTITION
-        self.permits_short_way = permits_short_way(definition)
+        self.permits_fast_path = permits_fast_path(definition)
         if live_group(self.name) == self.name:
             self.apply_limits(definition)
         for partition in self.partitions:

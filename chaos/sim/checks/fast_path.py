@@ -1,4 +1,4 @@
-"""Counts deliveries by the short way, because runs that never take that way say nothing about it."""
+"""Counts deliveries by the fast path, because a run without any says nothing about that path."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ _ENOUGH_RUNS = 5
 
 
 @contextmanager
-def counting_short_ways() -> Iterator[Counter[str]]:
-    """Count each group's deliveries by the short way while the context is open."""
+def counting_fast_deliveries() -> Iterator[Counter[str]]:
+    """Count each group's deliveries by the fast path while the context is open."""
     counts, stock = Counter[str](), LiveGroup.fetch_tail
 
     def fetch_tail(self: LiveGroup, *given: Any) -> Fetched | None:
@@ -29,6 +29,6 @@ def counting_short_ways() -> Iterator[Counter[str]]:
         yield counts
 
 
-def misses_short_way(counts: Sequence[int]) -> bool:
-    """Tell from the counts of the runs with quiet handlers whether the short way is out of their reach."""
+def misses_fast_path(counts: Sequence[int]) -> bool:
+    """Tell from the counts of the runs with quiet handlers whether the fast path is out of their reach."""
     return len(counts) >= _ENOUGH_RUNS and not any(counts)

@@ -1,4 +1,4 @@
-"""Quiet handlers take the short way, and the simulator fails if they never do."""
+"""Quiet handlers take the fast path, and the simulator fails if they never do."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ def quiet_plan(seed: int) -> Plan:
 
 
 @pytest.mark.parametrize("seed", [2, 3, 6], ids=["key", "none", "partition"])
-def test_quiet_handlers_take_the_short_way(seed: int) -> None:
+def test_quiet_handlers_take_the_fast_path(seed: int) -> None:
     outcome = run(quiet_plan(seed))
     assert outcome.violations == ()
-    assert outcome.short_ways > 0
+    assert outcome.fast_deliveries > 0
 
 
 def test_an_error_that_only_ends_a_stream_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -32,12 +32,12 @@ def test_an_error_that_only_ends_a_stream_fails_the_run(monkeypatch: pytest.Monk
 
 
 @pytest.mark.release
-def test_the_command_fails_if_quiet_handlers_never_take_the_short_way(
+def test_the_command_fails_if_quiet_handlers_never_take_the_fast_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     plans = tmp_path / "plans.txt"
     plans.write_text("\n".join(to_line(quiet_plan(seed)) for seed in range(1, 6)))
     assert main(["--plan", str(plans)]) == 0
-    monkeypatch.setattr(Sending, "is_simply_waiting", False)
+    monkeypatch.setattr(Sending, "can_take_fast_path", False)
     assert main(["--plan", str(plans)]) == 1
-    assert "5 runs never got a record by the short way" in capsys.readouterr().out
+    assert "5 runs never got a record by the fast path" in capsys.readouterr().out

@@ -1,6 +1,6 @@
-"""Leases a new batch without a search, if the search could choose nothing else: the *short way*.
+"""Leases a new batch without a search, if the search could choose nothing else: the *fast path*.
 
-A group, a partition and a member each say whether they are simply waiting: see ``is_simply_waiting`` in
+A group, a partition and a member each say whether they can take it: see ``can_take_fast_path`` in
 ``Sending``, ``Flow`` and ``Holder``. In every other case, a member is woken, and searches.
 """
 
@@ -29,9 +29,9 @@ _DEFAULTS = {name: getattr(_PLAIN, name) for name in PERMITTED_OPTIONS}
 
 
 class WaitingStream(Protocol):
-    """Describes a stream that can be handed a delivery by the short way."""
+    """Describes a stream that can be handed a delivery by the fast path."""
 
-    def is_simply_waiting(self) -> bool:
+    def can_take_fast_path(self) -> bool:
         """Tell whether the stream has nothing else to send, and may send records now."""
 
     def hand(self, fetched: Fetched) -> None:
@@ -41,7 +41,7 @@ class WaitingStream(Protocol):
         """
 
 
-def permits_short_way(definition: Definition) -> bool:
+def permits_fast_path(definition: Definition) -> bool:
     """Tell whether a group sets only permitted options."""
     return replace(definition, **_DEFAULTS) == _PLAIN
 

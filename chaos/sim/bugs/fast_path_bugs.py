@@ -1,4 +1,4 @@
-"""Plants bugs in the short way, by which a new batch is leased without a search."""
+"""Plants bugs in the fast path, by which a new batch is leased without a search."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def _tail_ignores_key() -> AbstractContextManager[None]:
 
 
 def _tail_ignores_options() -> AbstractContextManager[None]:
-    return replaced(Sending, "is_simply_waiting", property(lambda self: self.search.is_idle))
+    return replaced(Sending, "can_take_fast_path", property(lambda self: self.search.is_idle))
 
 
 PLANTED = (
-    Planted("tail_ignores_key", "the short way leases a record whose key is taken", _tail_ignores_key),
-    Planted("tail_ignores_options", "a group with a filter takes the short way", _tail_ignores_options),
+    Planted("tail_ignores_key", "the fast path leases a record whose key is taken", _tail_ignores_key),
+    Planted("tail_ignores_options", "a group with a filter takes the fast path", _tail_ignores_options),
 )

@@ -1,4 +1,4 @@
-"""The short way leases what the search would have leased, and nothing else."""
+"""The fast path leases what the search would have leased, and nothing else."""
 
 import random
 import subprocess
@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import fields, replace
 
-from holdfast.cluster.delivery.fetching.short_way import permits_short_way
+from holdfast.cluster.delivery.fetching.fast_path import permits_fast_path
 from holdfast.cluster.delivery.group.send.sending import Sending
 from holdfast.cluster.delivery.log.tails import MAX_TAIL_BYTES
 from holdfast.cluster.delivery.membership.hello import check_start
@@ -24,7 +24,7 @@ each_ordering = pytest.mark.parametrize(
 
 
 def play(seed, ordering):
-    """Run a random story, and return what members and metrics have seen, and the number of short ways."""
+    """Run a random story, and return what members and metrics have seen, and the count of fast deliveries."""
     rng, seen = random.Random(seed), []
     world, members = group(ordering, rng.randint(1, 3), credits=rng.choice((1, 2, 50)))
     for _ in range(120):
@@ -51,21 +51,21 @@ def play(seed, ordering):
             remove(world, world.end("t", 0) - 1)
         world.run()
         seen.append([(dict(each.handed), each.session.holder.credits, len(each.told)) for each in members])
-    return (seen, world.events), sum(each.short_ways for each in members)
+    return (seen, world.events), sum(each.fast_deliveries for each in members)
 
 
 @each_ordering
-def test_members_and_metrics_see_the_same_with_and_without_the_short_way(monkeypatch, ordering):
+def test_members_and_metrics_see_the_same_with_and_without_the_fast_path(monkeypatch, ordering):
     short = [play(seed, ordering) for seed in range(12)]
     assert sum(count for _, count in short) > 60
-    monkeypatch.setattr(Sending, "is_simply_waiting", False)
+    monkeypatch.setattr(Sending, "can_take_fast_path", False)
     for seed, (seen, _) in enumerate(short):
         assert play(seed, ordering) == (seen, 0), seed
 
 
 def test_an_option_that_is_not_listed_needs_a_search():
     names = [each.name for each in fields(Definition)]
-    searching = {name for name in names if not permits_short_way(replace(Definition(), **{name: object()}))}
+    searching = {name for name in names if not permits_fast_path(replace(Definition(), **{name: object()}))}
     assert searching == {
         *(
             "semantics",
@@ -104,7 +104,7 @@ def test_a_group_whose_change_cannot_be_read_yet_is_handed_nothing():
     world, (member,) = group(bus_pb2.ORDERING_PARTITION, 1)
     world.leader.changed([GROUP], world.index + 2)
     world.publish("t", 0, b"a")
-    assert (member.short_ways, member.woken) == (0, True)
+    assert (member.fast_deliveries, member.woken) == (0, True)
 
 
 def waiting_stream(world, name):
@@ -145,8 +145,8 @@ def test_an_error_ends_only_the_stream_that_has_met_it(error, reason):
 
 @pytest.mark.release
 @pytest.mark.timeout(1_800)
-def test_the_tests_of_groups_pass_without_the_short_way(pytestconfig):
-    chosen = ["tests/groups", "--ignore=tests/groups/e2e", "-m", "not release", "-k", "not short_way"]
-    command = [sys.executable, "-m", "pytest", "--no-short-way", "-q", *chosen]
+def test_the_tests_of_groups_pass_without_the_fast_path(pytestconfig):
+    chosen = ["tests/groups", "--ignore=tests/groups/e2e", "-m", "not release", "-k", "not fast_path"]
+    command = [sys.executable, "-m", "pytest", "--no-fast-path", "-q", *chosen]
     run = subprocess.run(command, cwd=pytestconfig.rootpath, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stdout + run.stderr
