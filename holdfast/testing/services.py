@@ -272,8 +272,8 @@ class _LocalGroups(Coordinator):
         return self.host().claim(consumed)
 
 
-class _NoLine:
-    """Stands in for ``Returns`` and ``RoundLimit``, because a test has no crowd that must take turns."""
+class _NoQueue:
+    """Stands in for ``AsyncRejoinQueue`` and ``RoundLimit``, because a test has no crowd of members."""
 
     longest_wait = 0.0
 
@@ -292,7 +292,7 @@ class _LocalHost:
 
     def __init__(self, broker: LocalBroker, timers: Timers) -> None:
         self.pacer, self.timers = Pacer(), timers
-        self.returns = self.fetches = _NoLine()
+        self.rejoin_queue = self.fetches = _NoQueue()
         self._broker = broker
         self.live = broker.live
         self.term = broker.live.term

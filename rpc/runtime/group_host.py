@@ -29,7 +29,7 @@ from holdfast.errors import HoldfastError, NoLeaderError
 from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import Caller
-from holdfast.rpc.runtime.returns import Returns
+from holdfast.rpc.runtime.async_rejoin_queue import AsyncRejoinQueue
 from holdfast.rpc.runtime.round_limit import RoundLimit
 from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2, log_pb2
@@ -99,7 +99,7 @@ class GroupHost:
         #: This is called with a group's name before the group is deleted.
         self.dismiss_receivers: Callable[[str], Awaitable[None]] | None = None
         self._topics_index = bridge.progress.topics_index
-        self.returns = Returns(store, bridge)
+        self.rejoin_queue = AsyncRejoinQueue(store, bridge)
         self.fetches = RoundLimit(_FETCHES_PER_ROUND)
         cache = BatchCache(settings.batch_cache_bytes)
         self.live = LiveGroups(
@@ -136,7 +136,7 @@ class GroupHost:
         self._bridge.inform(None)
         self._bridge.follow_groups(None)
         self.live.end_all(error)
-        self.returns.end(error)
+        self.rejoin_queue.end(error)
         self._alarm.cancel()
         for task in self._waits:
             task.cancel()

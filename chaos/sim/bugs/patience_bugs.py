@@ -9,7 +9,7 @@ from dataclasses import replace
 from holdfast.chaos.sim.bugs.planting import Planted, replaced, together
 from holdfast.cluster.delivery.membership.members import Seat
 from holdfast.cluster.delivery.membership.patience import Patience
-from holdfast.cluster.delivery.membership.return_line import ReturnLine
+from holdfast.cluster.delivery.membership.rejoin_queue import RejoinQueue
 
 
 def _own_delay_ignored() -> AbstractContextManager[None]:
@@ -30,12 +30,16 @@ def _every_return_counts() -> AbstractContextManager[None]:
 
 
 def _turns_lost() -> AbstractContextManager[None]:
-    stock = ReturnLine[object].take_round
-    return replaced(ReturnLine, "take_round", lambda line, now: stock(line, now)[:1])
+    stock = RejoinQueue[object].take_round
+    return replaced(RejoinQueue, "take_round", lambda queue, now: stock(queue, now)[:1])
 
 
 PLANTED = (
-    Planted("turns_lost", "a round admits only one of the members that it takes from the line", _turns_lost),
+    Planted(
+        "turns_lost",
+        "a round admits only one of the members that it takes from the rejoin queue",
+        _turns_lost,
+    ),
     Planted("queue_expelled", "a new leader expels the members that wait in its own queue", _no_patience),
     Planted("own_delay_ignored", "a leader holds its own delay against its members", _own_delay_ignored),
     Planted("flapping_prolongs", "a reconnecting member prolongs a dead one's time", _every_return_counts),

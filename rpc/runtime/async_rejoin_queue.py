@@ -1,4 +1,4 @@
-"""Runs a leader's ``ReturnLine`` on the event loop, and tells it for which groups work waits."""
+"""Runs a leader's ``RejoinQueue`` on the event loop, and tells it for which groups work waits."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ import asyncio
 from functools import partial
 
 from holdfast.cluster.delivery.log.waiting_work import idle_partitions
-from holdfast.cluster.delivery.membership.return_line import OVERDUE_AFTER, ReturnLine
+from holdfast.cluster.delivery.membership.rejoin_queue import OVERDUE_AFTER, RejoinQueue
 from holdfast.errors import HoldfastError, StorageError
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.watches import Watch
 from holdfast.storage.port import Store
 
 
-class Returns:
+class AsyncRejoinQueue:
     """Makes the returning members of one term wait for their turns.
 
-    Each waiting member has a stream, so ``max_sessions`` bounds the line.
+    Each waiting member has a stream, so ``max_sessions`` bounds the queue.
     """
 
     def __init__(self, store: Store, bridge: EngineBridge) -> None:
         self._store, self._bridge = store, bridge
         self._loop = asyncio.get_running_loop()
-        self._line: ReturnLine[asyncio.Event] = ReturnLine()
-        #: Each group in the line that had no work at its arrival has a watch for new records.
+        self._queue: RejoinQueue[asyncio.Event] = RejoinQueue()
+        #: Each group in the queue that had no work at its arrival has a watch for new records.
         self._watches: dict[str, Watch] = {}
         self._next_round: asyncio.Handle | None = None
         self._ended: HoldfastError | None = None
@@ -34,16 +34,16 @@ class Returns:
         Raises:
             HoldfastError: the term has ended.
         """
-        turn, is_first = asyncio.Event(), not self._line.has_group(group)
-        self._line.add(turn, group, self._loop.time())
+        turn, is_first = asyncio.Event(), not self._queue.has_group(group)
+        self._queue.add(turn, group, self._loop.time())
         try:
             if is_first:
                 self._look_for_work(group)
             self._next_round = self._next_round or self._loop.call_soon(self._run_round)
             await turn.wait()
         finally:
-            self._line.discard(turn)
-            if not self._line.has_group(group):
+            self._queue.discard(turn)
+            if not self._queue.has_group(group):
                 self._stop_watching(group)
         if self._ended is not None:
             raise self._ended.copy()
@@ -51,13 +51,13 @@ class Returns:
     def end(self, error: HoldfastError) -> None:
         """Send all waiting members away with this error."""
         self._ended = error
-        for turn in self._line.take_all():
+        for turn in self._queue.take_all():
             turn.set()
 
     def _run_round(self) -> None:
-        for turn in self._line.take_round(self._loop.time()):
+        for turn in self._queue.take_round(self._loop.time()):
             turn.set()
-        self._next_round = self._loop.call_soon(self._run_round) if self._line else None
+        self._next_round = self._loop.call_soon(self._run_round) if self._queue else None
 
     def _look_for_work(self, group: str) -> None:
         self._stop_watching(group)
@@ -69,10 +69,10 @@ class Returns:
         except StorageError:
             idle = None  # The admission reads the same rows, and reports their damage.
         if idle is None:
-            self._line.note_work(group)
+            self._queue.note_work(group)
         else:
             watch = self._watches[group] = self._bridge.watch(idle)
-            watch.on_touch = partial(self._line.note_work, group)
+            watch.on_touch = partial(self._queue.note_work, group)
 
     def _stop_watching(self, group: str) -> None:
         if (watch := self._watches.pop(group, None)) is not None:

@@ -10,7 +10,7 @@ from holdfast.client.handlers import starting
 from holdfast.client.handlers.groups.leader_change_log import IN_TIME_SECONDS
 from holdfast.cluster.delivery.group.live_groups import LiveGroups
 from holdfast.cluster.delivery.log import waiting_work
-from holdfast.cluster.delivery.membership.return_line import ReturnLine
+from holdfast.cluster.delivery.membership.rejoin_queue import RejoinQueue
 from holdfast.cluster.levels import LATEST
 from holdfast.v1 import bus_pb2
 from tests.support.sim_stage import OPTIONS, Stage
@@ -19,11 +19,11 @@ GROUPS = [f"g{number}" for number in range(8)]
 
 
 class Scene(Stage):
-    """Has a worker with a handler for each group. The leader's line stands still while ``is_held``."""
+    """Has a worker with a handler for each group. The rejoin queue stands still while ``is_held``."""
 
     def __init__(self, monkeypatch):
         super().__init__(1, LATEST)
-        self.calls, self.entered, self.line, self.is_held = [], [], None, False
+        self.calls, self.entered, self.queue, self.is_held = [], [], None, False
         self.process = self.program()
         self.bus = self.do(self.process.client(OPTIONS).start())
         for group in GROUPS:
@@ -33,17 +33,17 @@ class Scene(Stage):
             )
         self.worker = self.process.loop.create_task(self.bus.run(signals=False))
         self.sim.run_for(1)
-        take_round, join = ReturnLine.take_round, LiveGroups.join
+        take_round, join = RejoinQueue.take_round, LiveGroups.join
 
-        def held_round(line, now):
-            self.line = line
-            return [] if self.is_held else take_round(line, now)
+        def held_round(queue, now):
+            self.queue = queue
+            return [] if self.is_held else take_round(queue, now)
 
         def noted_join(live, hello, *more, **named):
             self.entered.append(hello.group)
             return join(live, hello, *more, **named)
 
-        monkeypatch.setattr(ReturnLine, "take_round", held_round)
+        monkeypatch.setattr(RejoinQueue, "take_round", held_round)
         monkeypatch.setattr(LiveGroups, "join", noted_join)
         for broker in self.front.processes.values():
             broker.loop.callback_s = 0.001
@@ -62,8 +62,8 @@ class Scene(Stage):
         return self.front.processes[self.sim.leader().node_id]
 
     @property
-    def returns(self):
-        return self.leader.services.node.groups.current.returns
+    def rejoin_queue(self):
+        return self.leader.services.node.groups.current.rejoin_queue
 
     def do(self, call):
         return self.run(call, self.process)
@@ -76,11 +76,11 @@ class Scene(Stage):
         self.sim.run_for(0.2)
 
     def line_up(self):
-        self.is_held, self.line = True, None
+        self.is_held, self.queue = True, None
         old = self.sim.leader()
         self.do(self.bus.transfer_leadership(next(it for it in self.sim.ids if it != old.node_id)))
         self.sim.run_for(0.6)
-        assert len(self.line) == len(GROUPS)
+        assert len(self.queue) == len(GROUPS)
 
     def admit(self):
         self.is_held = False
@@ -92,7 +92,7 @@ class Scene(Stage):
 def scene(monkeypatch):
     made = Scene(monkeypatch)
     yield made
-    assert not made.returns._watches
+    assert not made.rejoin_queue._watches
     made.front.close()
     assert made.front.loops.errors == []
 
@@ -120,7 +120,7 @@ def test_a_group_with_too_many_rows_to_read_counts_as_having_work(scene, monkeyp
             assert [each for each in GROUPS[:2] if waiting_work.idle_partitions(reader, each, 0)] == idle
 
 
-def test_the_time_in_the_line_costs_no_member_its_job(scene, caplog):
+def test_the_time_in_the_queue_costs_no_member_its_job(scene, caplog):
     scene.publish("g0", b"job")
     generation = scene.do(scene.bus.group("g0")).generation
     scene.line_up()
@@ -131,10 +131,10 @@ def test_the_time_in_the_line_costs_no_member_its_job(scene, caplog):
     assert scene.do(scene.bus.group("g0")).generation == generation
 
 
-def test_the_line_ends_with_its_term(scene):
+def test_the_queue_ends_with_its_term(scene):
     scene.line_up()
     # This member stays, whereas the Python client would notice the election by itself.
-    stranger = scene.returns._loop.create_task(scene.returns.wait_for_turn("g0"))
+    stranger = scene.rejoin_queue._loop.create_task(scene.rejoin_queue.wait_for_turn("g0"))
     scene.line_up()
     assert "does not lead" in str(stranger.exception())
     scene.admit()
@@ -162,8 +162,8 @@ def test_a_backlog_drains_while_members_keep_reconnecting(scene):
     scene.sim.run_for(1)
     scene.do(scene.bus.resume_group("g0"))
     lengths = set()
-    assert scene.sim.run_until(lambda: lengths.add(len(scene.line)) or len(scene.calls) == 20, 30)
-    assert min(lengths) > 0, "the line has run empty, so the backlog had no rival"
+    assert scene.sim.run_until(lambda: lengths.add(len(scene.queue)) or len(scene.calls) == 20, 30)
+    assert min(lengths) > 0, "the queue has run empty, so the backlog had no rival"
     assert not any(each.done() for each in members)
     crowd.kill()
     scene.sim.run_for(2)

@@ -31,7 +31,7 @@ OVERDUE_AFTER = 2.0
 _Member = TypeVar("_Member", bound=Hashable)
 
 
-class ReturnLine(Generic[_Member]):
+class RejoinQueue(Generic[_Member]):
     """Holds the members that have returned to a leader, until their turn comes."""
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ class ReturnLine(Generic[_Member]):
         return group in self._groups
 
     def add(self, member: _Member, group: str, now: float) -> None:
-        """Put a member at the end of the line."""
+        """Put a member at the end of the queue."""
         self._arrivals[member] = group, now
         self._groups.setdefault(group, {})[member] = None
 
