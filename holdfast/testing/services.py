@@ -273,7 +273,7 @@ class _LocalGroups(Coordinator):
 
 
 class _NoQueue:
-    """Stands in for ``AsyncRejoinQueue`` and ``RoundLimit``, because a test has no crowd of members."""
+    """Stands in for ``AsyncRejoinQueue`` and ``FetchBudget``, because a test has no crowd of members."""
 
     longest_wait = 0.0
 
@@ -292,7 +292,7 @@ class _LocalHost:
 
     def __init__(self, broker: LocalBroker, timers: Timers) -> None:
         self.pacer, self.timers = Pacer(), timers
-        self.rejoin_queue = self.fetches = _NoQueue()
+        self.rejoin_queue = self.fetch_budget = _NoQueue()
         self._broker = broker
         self.live = broker.live
         self.term = broker.live.term

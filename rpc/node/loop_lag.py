@@ -25,8 +25,8 @@ class LoopLag:
     """Keeps the lags of the last minute. Their median ignores a burst, such as the members' return.
 
     Args:
-        held_back: returns the seconds for which a member has waited at the ``RoundLimit``. That wait counts
-            as lag, because the limit keeps timers punctual even on a saturated loop.
+        held_back: returns the seconds for which a member has waited for the ``FetchBudget``. That wait counts
+            as lag, because the budget keeps timers punctual even on a saturated loop.
 
     Attributes:
         seconds: the median lag. Any thread may read it.

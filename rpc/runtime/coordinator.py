@@ -67,7 +67,7 @@ class Coordinator:
 
     def fetch_wait(self) -> float:
         """Return the longest time for which a member's stream now waits for its turn to fetch, in seconds."""
-        return 0.0 if self.current is None else self.current.fetches.longest_wait
+        return 0.0 if self.current is None else self.current.fetch_budget.longest_wait
 
     def claim(self, consumed: bus_pb2.Consumed) -> SessionClaim:
         """Claim records of a session on this node for a transaction.

@@ -30,7 +30,7 @@ from holdfast.rpc.access.audit import AuditEvent, Auditor
 from holdfast.rpc.node.bridge import EngineBridge
 from holdfast.rpc.node.caller import Caller
 from holdfast.rpc.runtime.async_rejoin_queue import AsyncRejoinQueue
-from holdfast.rpc.runtime.round_limit import RoundLimit
+from holdfast.rpc.runtime.fetch_budget import FetchBudget
 from holdfast.storage.port import Store
 from holdfast.v1 import bus_pb2, log_pb2
 
@@ -100,7 +100,7 @@ class GroupHost:
         self.dismiss_receivers: Callable[[str], Awaitable[None]] | None = None
         self._topics_index = bridge.progress.topics_index
         self.rejoin_queue = AsyncRejoinQueue(store, bridge)
-        self.fetches = RoundLimit(_FETCHES_PER_ROUND)
+        self.fetch_budget = FetchBudget(_FETCHES_PER_ROUND)
         cache = BatchCache(settings.batch_cache_bytes)
         self.live = LiveGroups(
             term,

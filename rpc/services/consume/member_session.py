@@ -232,8 +232,8 @@ class MemberSession:
                 confirmations=self._confirmations_due() and not is_owed
             )
             if message is None and (is_owed or self._asks):
-                if not (has_turn or self._host.fetches.take() or self._live.is_fetch_urgent(session)):
-                    await self._host.fetches.wait()
+                if not (has_turn or self._host.fetch_budget.take() or self._live.is_fetch_urgent(session)):
+                    await self._host.fetch_budget.wait()
                     has_turn = True
                     continue  # The control messages that have come meanwhile go first.
                 has_turn = False
@@ -280,7 +280,7 @@ class MemberSession:
         self._handed_bytes.enter_context(self._egress.reserving(len(message)))
         self._wake.set()
         # This delivery needs no turn, and makes the round longer for the members that wait for one.
-        self._host.fetches.let_next_pass()
+        self._host.fetch_budget.let_next_pass()
 
     def _take_handed(self) -> bytes | None:
         """Return the handed delivery, if there is one, which counts as written from now on."""

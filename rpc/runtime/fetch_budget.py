@@ -10,8 +10,8 @@ import asyncio
 from collections import deque
 
 
-class RoundLimit:
-    """Gives out a number of turns, and the next ones only in the next round, in the order of asking."""
+class FetchBudget:
+    """Gives out a number of turns to fetch in each round, in the order of asking."""
 
     def __init__(self, turns: int) -> None:
         self._turns = self._left = turns

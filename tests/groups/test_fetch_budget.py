@@ -8,17 +8,17 @@ import pytest
 from holdfast import Record
 from holdfast.cluster.levels import LATEST
 from holdfast.rpc.runtime import group_host
-from holdfast.rpc.runtime.round_limit import RoundLimit
+from holdfast.rpc.runtime.fetch_budget import FetchBudget
 from holdfast.rpc.services.consume.member_session import MemberSession
 from tests.support.sim_stage import OPTIONS, Stage, play
 
 
 async def test_each_round_serves_the_next_few_and_skips_those_that_have_left():
-    limit, rounds = RoundLimit(3), [[]]
+    budget, rounds = FetchBudget(3), [[]]
 
     async def ask(number):
-        if not limit.take():
-            await limit.wait()
+        if not budget.take():
+            await budget.wait()
         rounds[-1].append(number)
 
     tasks = [asyncio.create_task(ask(number)) for number in range(11)]
@@ -27,7 +27,7 @@ async def test_each_round_serves_the_next_few_and_skips_those_that_have_left():
         tasks[7].cancel()
         rounds.append([])
     assert list(filter(None, rounds)) == [[0, 1, 2], [3, 4, 5], [6, 8, 9], [10]]
-    assert limit.take()
+    assert budget.take()
 
 
 def fetches_beside_live_groups(monkeypatch, live, behind=12):
@@ -47,7 +47,7 @@ def fetches_beside_live_groups(monkeypatch, live, behind=12):
             worker = asyncio.create_task(bus.run(signals=False))
             await asyncio.sleep(1)
             # From here on, the round never ends and has no turn left.
-            monkeypatch.setattr(RoundLimit, "take", lambda _: False)
+            monkeypatch.setattr(FetchBudget, "take", lambda _: False)
             with monkeypatch.context() as patch:
                 patch.setattr(MemberSession, "can_take_fast_path", lambda _: False)
                 await bus.publish("behind", b"")
@@ -67,7 +67,7 @@ def fetches_beside_live_groups(monkeypatch, live, behind=12):
 
 
 @pytest.mark.parametrize("live", [1, 5])
-def test_each_delivery_of_the_fast_path_lets_one_waiting_member_fetch(monkeypatch, live):
+def test_each_delivery_on_the_fast_path_lets_one_waiting_member_fetch(monkeypatch, live):
     assert fetches_beside_live_groups(monkeypatch, live) == live
 
 
@@ -122,8 +122,8 @@ def test_a_publish_overtakes_members_with_backlogs_whose_wait_counts_as_saturati
 
 
 def delay_each_turn(monkeypatch, seconds):
-    monkeypatch.setattr(RoundLimit, "take", lambda _: False)
-    monkeypatch.setattr(RoundLimit, "wait", lambda _: asyncio.sleep(seconds))
+    monkeypatch.setattr(FetchBudget, "take", lambda _: False)
+    monkeypatch.setattr(FetchBudget, "wait", lambda _: asyncio.sleep(seconds))
 
 
 def test_a_group_keeps_its_rate_behind_a_long_line(monkeypatch):
