@@ -56,7 +56,7 @@ class Publisher:
         self.failure: Exception | None = None
 
     async def publish(self, payload: bytes) -> None:
-        """Returns when confirmed; goes out with whatever else is published in the same turn of the loop."""
+        """Return when confirmed. All that is published in one iteration of the loop goes out together."""
         if self.failure:
             raise self.failure
         self._id += 1

@@ -59,7 +59,7 @@ class ClientOptions:
 
     Attributes:
         linger_ms: the maximum time that a record waits to be batched while an earlier request of its topic is
-            in flight. If the topic is idle, records are sent at the end of the current turn of the event
+            in flight. If the topic is idle, records are sent at the end of the current iteration of the event
             loop. If over 256 partitions have pending records and no batch is full, the client waits until the
             earlier requests are answered.
         batch_bytes: the size at which a batch is full, up to 4 MiB. A batch is also full at 4,096 records.

@@ -104,7 +104,7 @@ class Pacer(Budget):
 
     def _end_turn(self) -> None:
         # Pause after a turn that overran its budget, as decoding a large value does. Other requests need
-        # several passes of the event loop, and would otherwise wait for one large value in each pass.
+        # several iterations of the event loop, and would otherwise wait for one large value in each of them.
         loop, excess = asyncio.get_running_loop(), -self.left - _FREE_OVERDRAFT
         if excess > 0:
             loop.call_later(min(excess * _REST_PER_WORK_S, _MAX_REST_S), self._begin_turn)

@@ -1,7 +1,7 @@
 """Measures how late the event loop runs a timer, which tells whether the loop is saturated.
 
 Processor time does not tell that. The loop shares the interpreter with the engine, so it can be full at half
-a core. But the more work waits, the longer each turn of the loop takes.
+a core. But the more work waits, the longer each iteration of the loop takes.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Lets gRPC's asyncio server start several calls of one method in a round of the event loop.
+"""Lets gRPC's asyncio server start several calls of one method in an iteration of the event loop.
 
-The server starts one call for each registered name, and the next only some five rounds later
-(``AioServer._server_main_loop`` in grpcio 1.85). It serves open streams in every round, so the members that
-are back with a new leader would hold up all others. Python's server has no setting for this. A method is
+The server starts one call for each registered name, and the next only some five iterations later
+(``AioServer._server_main_loop`` in grpcio 1.85). It serves open streams in every iteration, so the members
+that are back with a new leader would hold up all others. Python's server has no setting for this. A method is
 therefore registered under several names, and each name asks gRPC's core for calls of the true one.
 
 This overrides a private method. A grpcio without it serves calls at its own pace; the broker warns then.

@@ -2,8 +2,8 @@
 
 grpcio's polling thread writes a byte to a socket for each event. The event loop then handles all events, but
 reads only one byte (``PollerCompletionQueue._handle_events`` in grpcio 1.85). After about 280 events in one
-round the socket is full, and the thread blocks. It then reads no connection and answers no ping, until the
-loop has run some 200 more rounds. On a busy leader, that lets the clients' connections time out.
+iteration the socket is full, and the thread blocks. It then reads no connection and answers no ping, until
+the loop has run some 200 more iterations. On a busy leader, that lets the clients' connections time out.
 
 This module replaces a private global of grpcio. A grpcio that makes the socket in another way is unaffected.
 """

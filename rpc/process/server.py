@@ -86,8 +86,8 @@ def create(read_ahead_bytes: int = Limits().read_ahead_bytes, *, ports: int = 1)
 def queue_apart(server: grpc.aio.Server, handlers: Iterable[Any], paths: Mapping[str, int] = URGENT) -> None:
     """Give each of these methods its own queue of calls. Call this before the server starts.
 
-    gRPC takes a new call out of a queue in about five turns of the event loop. With much to do in each turn,
-    a few publishes in the queue hold up a status call for seconds. See also ``call_intake``.
+    gRPC takes a new call out of a queue in about five iterations of the event loop. With much to do in each
+    iteration, a few publishes in the queue hold up a status call for seconds. See also ``call_intake``.
 
     Args:
         handlers: the generic handlers that serve these methods.

@@ -25,7 +25,7 @@ class AsyncRejoinQueue:
         self._queue: RejoinQueue[asyncio.Event] = RejoinQueue()
         #: Each group in the queue that had no work at its arrival has a watch for new records.
         self._watches: dict[str, Watch] = {}
-        self._next_round: asyncio.Handle | None = None
+        self._next_admission: asyncio.Handle | None = None
         self._ended: HoldfastError | None = None
 
     async def wait_for_turn(self, group: str) -> None:
@@ -39,7 +39,7 @@ class AsyncRejoinQueue:
         try:
             if is_first:
                 self._look_for_work(group)
-            self._next_round = self._next_round or self._loop.call_soon(self._run_round)
+            self._next_admission = self._next_admission or self._loop.call_soon(self._admit)
             await turn.wait()
         finally:
             self._queue.discard(turn)
@@ -54,10 +54,10 @@ class AsyncRejoinQueue:
         for turn in self._queue.take_all():
             turn.set()
 
-    def _run_round(self) -> None:
-        for turn in self._queue.take_round(self._loop.time()):
+    def _admit(self) -> None:
+        for turn in self._queue.take_next(self._loop.time()):
             turn.set()
-        self._next_round = self._loop.call_soon(self._run_round) if self._queue else None
+        self._next_admission = self._loop.call_soon(self._admit) if self._queue else None
 
     def _look_for_work(self, group: str) -> None:
         self._stop_watching(group)

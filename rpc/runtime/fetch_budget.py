@@ -1,7 +1,8 @@
-"""Keeps the rounds of the event loop short while many streams have work.
+"""Keeps the iterations of the event loop short while many streams have work.
 
-A publish, a status call and a member's return each need several rounds. If hundreds of members fetched their
-backlogs in every round, those calls would take seconds, and clients would take the leader for unreachable.
+A publish, a status call and a member's return each need several iterations. If hundreds of members fetched
+their backlogs in every iteration, those calls would take seconds, and clients would take the leader for
+unreachable.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections import deque
 
 
 class FetchBudget:
-    """Gives out a number of turns to fetch in each round, in the order of asking."""
+    """Gives out a number of turns to fetch in each iteration, in the order of asking."""
 
     def __init__(self, turns: int) -> None:
         self._turns = self._left = turns
@@ -29,7 +30,7 @@ class FetchBudget:
             return False
         self._left -= 1
         if not self._left:
-            # Only the last turn plans the renewal, so that a quiet broker runs hardly any extra round.
+            # Only the last turn plans the renewal, so that a quiet broker runs hardly any extra iteration.
             self._loop.call_soon(self._renew)
         return True
 

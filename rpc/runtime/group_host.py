@@ -41,8 +41,8 @@ _AFTER_A_FAULT_S = 0.1
 _PULSE_S = 0.1
 #: uvloop runs a timer at once if less than half a millisecond is left, so a shorter wait would spin.
 _SHORTEST_WAIT_S = 0.001
-#: The members' streams make about this many fetches in one round of the event loop.
-_FETCHES_PER_ROUND = 12
+#: The members' streams make about this many fetches in one iteration of the event loop.
+_FETCHES_PER_ITERATION = 12
 
 
 class Timers(Protocol):
@@ -100,7 +100,7 @@ class GroupHost:
         self.dismiss_receivers: Callable[[str], Awaitable[None]] | None = None
         self._topics_index = bridge.progress.topics_index
         self.rejoin_queue = AsyncRejoinQueue(store, bridge)
-        self.fetch_budget = FetchBudget(_FETCHES_PER_ROUND)
+        self.fetch_budget = FetchBudget(_FETCHES_PER_ITERATION)
         cache = BatchCache(settings.batch_cache_bytes)
         self.live = LiveGroups(
             term,

@@ -72,7 +72,7 @@ class Loading:
         return bool(self._waiting or self._loaded_at)
 
     async def turn(self) -> None:
-        """Let only one caller go on in each pass of the event loop, while readers need the disk."""
+        """Let only one caller go on in each iteration of the event loop, while readers need the disk."""
         if self.is_busy:
             async with self._turns:
                 await asyncio.sleep(0)

@@ -95,7 +95,7 @@ class StateLog:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Start the checks at the next turn of the event loop."""
+        """Start the checks at the next iteration of the event loop."""
         self._task = asyncio.create_task(self._run(), name="holdfast-state-log")
 
     def hear(self, event: object) -> None:

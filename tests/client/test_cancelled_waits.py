@@ -17,10 +17,10 @@ async def bus():
         yield client
 
 
-async def poll(items, turns):
-    """Return the next item, or None if it takes more than so many turns of the event loop."""
+async def poll(items, iterations):
+    """Return the next item, or None if it takes more than so many iterations of the event loop."""
     waiting = asyncio.ensure_future(anext(items))
-    for _ in range(turns):
+    for _ in range(iterations):
         await asyncio.sleep(0)
     waiting.cancel()
     await asyncio.wait([waiting])
@@ -38,10 +38,10 @@ async def poll(items, turns):
 )
 async def test_a_cancellation_at_any_turn_loses_no_record(bus, source):
     records = aiter(source(bus))
-    for turns in range(30):
-        assert await poll(records, turns) is None
-        published = bus.publish("t", turns)
-        record = await poll(records, turns) or await anext(records)
+    for iterations in range(30):
+        assert await poll(records, iterations) is None
+        published = bus.publish("t", iterations)
+        record = await poll(records, iterations) or await anext(records)
         assert record.offset == (await published).offset
     await records.aclose()
     assert await anext(records, None) is None

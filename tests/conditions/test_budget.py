@@ -1,4 +1,4 @@
-"""The budget bounds the work between two passes of the event loop, and changes no result."""
+"""The budget bounds the work between two iterations of the event loop, and changes no result."""
 
 import asyncio
 import json

@@ -13,20 +13,20 @@ from holdfast.rpc.services.consume.member_session import MemberSession
 from tests.support.sim_stage import OPTIONS, Stage, play
 
 
-async def test_each_round_serves_the_next_few_and_skips_those_that_have_left():
-    budget, rounds = FetchBudget(3), [[]]
+async def test_each_iteration_serves_the_next_few_and_skips_those_that_have_left():
+    budget, iterations = FetchBudget(3), [[]]
 
     async def ask(number):
         if not budget.take():
             await budget.wait()
-        rounds[-1].append(number)
+        iterations[-1].append(number)
 
     tasks = [asyncio.create_task(ask(number)) for number in range(11)]
     for _ in range(8):
         await asyncio.sleep(0)
         tasks[7].cancel()
-        rounds.append([])
-    assert list(filter(None, rounds)) == [[0, 1, 2], [3, 4, 5], [6, 8, 9], [10]]
+        iterations.append([])
+    assert list(filter(None, iterations)) == [[0, 1, 2], [3, 4, 5], [6, 8, 9], [10]]
     assert budget.take()
 
 
@@ -46,7 +46,7 @@ def fetches_beside_live_groups(monkeypatch, live, behind=12):
                     bus.subscriber(topic, group=f"{topic}{number}", ordering="partition")(handle)
             worker = asyncio.create_task(bus.run(signals=False))
             await asyncio.sleep(1)
-            # From here on, the round never ends and has no turn left.
+            # From here on, the iteration never ends and has no turn left.
             monkeypatch.setattr(FetchBudget, "take", lambda _: False)
             with monkeypatch.context() as patch:
                 patch.setattr(MemberSession, "can_take_fast_path", lambda _: False)
@@ -114,7 +114,7 @@ def publish_beside_backlogs(groups=40, records=24):
 def test_a_publish_overtakes_members_with_backlogs_whose_wait_counts_as_saturation(monkeypatch):
     results = []
     for turns in (2, 1_000):
-        monkeypatch.setattr(group_host, "_FETCHES_PER_ROUND", turns)
+        monkeypatch.setattr(group_host, "_FETCHES_PER_ITERATION", turns)
         results.append(publish_beside_backlogs())
     seconds, saturated = zip(*results, strict=True)
     assert saturated == (True, False)

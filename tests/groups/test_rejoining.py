@@ -33,17 +33,17 @@ class Scene(Stage):
             )
         self.worker = self.process.loop.create_task(self.bus.run(signals=False))
         self.sim.run_for(1)
-        take_round, join = RejoinQueue.take_round, LiveGroups.join
+        take_next, join = RejoinQueue.take_next, LiveGroups.join
 
-        def held_round(queue, now):
+        def take_unless_held(queue, now):
             self.queue = queue
-            return [] if self.is_held else take_round(queue, now)
+            return [] if self.is_held else take_next(queue, now)
 
         def noted_join(live, hello, *more, **named):
             self.entered.append(hello.group)
             return join(live, hello, *more, **named)
 
-        monkeypatch.setattr(RejoinQueue, "take_round", held_round)
+        monkeypatch.setattr(RejoinQueue, "take_next", take_unless_held)
         monkeypatch.setattr(LiveGroups, "join", noted_join)
         for broker in self.front.processes.values():
             broker.loop.callback_s = 0.001

@@ -30,14 +30,14 @@ def _every_return_counts() -> AbstractContextManager[None]:
 
 
 def _turns_lost() -> AbstractContextManager[None]:
-    stock = RejoinQueue[object].take_round
-    return replaced(RejoinQueue, "take_round", lambda queue, now: stock(queue, now)[:1])
+    stock = RejoinQueue[object].take_next
+    return replaced(RejoinQueue, "take_next", lambda queue, now: stock(queue, now)[:1])
 
 
 PLANTED = (
     Planted(
         "turns_lost",
-        "a round admits only one of the members that it takes from the rejoin queue",
+        "the leader admits only one of the members that it takes from the rejoin queue",
         _turns_lost,
     ),
     Planted("queue_expelled", "a new leader expels the members that wait in its own queue", _no_patience),

@@ -134,7 +134,7 @@ class Loops:
         return ran
 
     def run_round(self, loop: SimLoop) -> None:
-        """Run what is due on one loop, and not what follows from it: one round of a real loop.
+        """Run what is due on one loop, and not what follows from it: one iteration of a real loop.
 
         Raises:
             Spinning: as ``run_ready``.

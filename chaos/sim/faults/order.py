@@ -3,7 +3,7 @@
 Time goes in steps, so that what is due at about the same time is due at one
 moment. Without this it runs in one order only: what has arrived, then the
 engines, then the loops. In life any of these may come first: a broker's
-engine has a thread of its own, and between two rounds of its loop a message
+engine has a thread of its own, and between two iterations of its loop a message
 may come in, a timer may be due, or the engine may report.
 
 What is drawn is what a broker can show, and nothing else:
@@ -11,8 +11,8 @@ What is drawn is what a broker can show, and nothing else:
 - Frames and messages of one connection and direction stay in order, and the
   timers of a process; see ``source`` in ``World.at``. Faults, and what else has
   no source, are passed by nothing that was scheduled.
-- A loop runs whole rounds, as asyncio does: what is due when a round begins,
-  in order. Arrivals, timers and turns come between two rounds.
+- A loop runs whole iterations, as asyncio does: what is due when an iteration begins,
+  in order. Arrivals, timers and turns come between two iterations.
 - An engine turns at most once in a step. Its reports go to the end of the
   queue of its loop, whose callbacks before them find a store that is ahead.
 """
@@ -29,8 +29,8 @@ from holdfast.chaos.sim.services import Front
 #: small, one of the last is what it takes to break the promise.
 TOLD = 0.01
 
-#: Rounds that a loop runs between two things, one drawn as often as it is here.
-_ROUNDS = (0, 1, 1, 2)
+#: Iterations that a loop runs between two things, one drawn as often as it is here.
+_ITERATIONS = (0, 1, 1, 2)
 
 _MASK = (1 << 64) - 1
 #: Moments are told apart down to this part of a second: engines are due between the ticks too.
@@ -141,9 +141,9 @@ class Moments:
         entries[begin:end] = [next(follow[entry[3]]) for entry in part]
 
     def _rounds(self, told: list[str]) -> None:
-        """Let each loop that has something to do run a round, or two, or none."""
+        """Let each loop that has something to do run an iteration, or two, or none."""
         for loop in tuple(self._loops.active):
-            for _ in range(_ROUNDS[self._below(len(_ROUNDS))]):
+            for _ in range(_ITERATIONS[self._below(len(_ITERATIONS))]):
                 if not loop.queued:
                     break
                 told.append(f"loop {loop.name}")

@@ -32,8 +32,9 @@ LONGEST = 30.0
 #: A shorter delay of the leader is usual, in seconds.
 _USUAL_DELAY = 0.05
 #: A delay of the leader postpones a deadline by at most this multiple of itself, because a message needs
-#: several rounds of the event loop. A leader that is always a little late thus still notices a death soon.
-_ROUNDS = 10
+#: several iterations of the event loop. A leader that is always a little late thus still notices a death
+#: soon.
+_ITERATIONS = 10
 
 
 class _Delay:
@@ -49,7 +50,7 @@ class _Delay:
         if seconds > _USUAL_DELAY:
             # Working off the queue of a long delay takes about as long again, so that delay fades slowly.
             self._seconds = max(seconds, self._seconds - (now - self._at))
-            self._extension = min(_ROUNDS * self._seconds, LONGEST)
+            self._extension = min(_ITERATIONS * self._seconds, LONGEST)
             self._at, self._until = now, now + self._span
 
     def set_back(self, now: float) -> float:

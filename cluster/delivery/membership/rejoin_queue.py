@@ -1,7 +1,8 @@
-"""Decides in which order returning members enter their groups, and how many in each round of the event loop.
+"""Decides in which order returning members enter their groups, and how many at a time.
 
-A publish or a delivery needs several rounds, and each admission makes its round longer. A leader that
-admitted a whole fleet at once would keep every event waiting for the last member. So each round admits:
+A publish or a delivery needs several iterations of the event loop, and each admission makes its iteration
+longer. A leader that admitted a whole fleet at once would keep every event waiting for the last member. So
+each iteration admits:
 
 * a few members of the groups for which work waits, or else of one other group;
 * and some more of the members that are overdue, because traffic must not keep anybody out.
@@ -9,11 +10,11 @@ admitted a whole fleet at once would keep every event waiting for the last membe
 A group's members enter together, because a group without owners delivers nothing until all of them are back.
 Suppose that the groups A to E, of three members each, have arrived in this order, and that C has work::
 
-    round  event                      admitted
-      1                               C
-      2                               A
-      3    a record for E is stored   E
-      4    B and D become overdue     B, D
+    iteration  event                      admitted
+          1                               C
+          2                               A
+          3    a record for E is stored   E
+          4    B and D become overdue     B, D
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from collections.abc import Hashable
 from itertools import islice
 from typing import Generic, TypeVar
 
-#: A round admits at most this many members in their turn, and this many overdue members besides.
+#: An iteration admits at most this many members in their turn, and this many overdue members besides.
 IN_TURN, OVERDUE = 6, 18
 #: A member is overdue once it has waited for this many seconds.
 OVERDUE_AFTER = 2.0
@@ -67,8 +68,8 @@ class RejoinQueue(Generic[_Member]):
         if group in self._groups:
             self._needed[group] = None
 
-    def take_round(self, now: float) -> list[_Member]:
-        """Remove and return the members that enter in this round."""
+    def take_next(self, now: float) -> list[_Member]:
+        """Remove and return the members that enter in this iteration."""
         in_turn: list[_Member] = []
         while self._needed and len(in_turn) < IN_TURN:
             in_turn += self._take(next(iter(self._needed)), IN_TURN - len(in_turn))

@@ -147,7 +147,7 @@ class GroupStream(Link):
         self._flush.set()
 
     def flush_soon(self) -> None:
-        """Plan a flush after this turn of the event loop."""
+        """Plan a flush after this iteration of the event loop."""
         if not self.flush_planned:
             self.flush_planned = True
             self.loop.call_soon(self._plan)

@@ -21,7 +21,8 @@ class LeaseClock:
     also needs a new answer if ``pulse`` was not called for a while.
 
     Args:
-        wall_us: the wall clock. A loop's clock stands still in a suspended machine, and in a turn of uvloop.
+        wall_us: the wall clock. A loop's clock stands still in a suspended machine, and in an iteration of
+        uvloop.
     """
 
     def __init__(self, wall_us: Callable[[], int]) -> None:

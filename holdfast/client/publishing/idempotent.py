@@ -63,7 +63,7 @@ logger = logging.getLogger("holdfast.client.idempotent")
 
 @dataclass(slots=True)
 class _Burst:
-    """Marks the records that share a deadline: those of one topic, lane, timeout and turn of the loop.
+    """Marks the records that share a deadline: those of one topic, lane, timeout and iteration of the loop.
 
     When one of them is given up, the others still have a moment left. They are not sent in it, or a link that
     returns just then would store rows 30 to 60 of an outbox before rows 0 to 29.
@@ -149,7 +149,7 @@ class KeyedProducer:
         self._closed = False
         #: The records of the open block of ``together``, by their topic.
         self._gathered: dict[str, list[_Item]] = {}
-        #: The bursts of this turn of the event loop, by topic, lane and timeout.
+        #: The bursts of this iteration of the event loop, by topic, lane and timeout.
         self._bursts: dict[tuple[str, Lane, float], _Burst] = {}
 
     @property
@@ -334,7 +334,8 @@ class KeyedProducer:
         queue.size += item.size
         if queue.sender is None:
             exit_guard().hold(self)
-            # The task starts in the next turn of the loop, so records of this turn share one request.
+            # The task starts in the next iteration of the loop, so this iteration's records share one
+            # request.
             queue.sender = self._loop.create_task(self._send_all(queue))
 
     async def _send_all(self, queue: _Queue) -> None:

@@ -34,8 +34,8 @@ _RETRY_PARTS = 16
 _AT_ONCE, _BURST_SECONDS = 4, 5.0
 #: New parts wait at most this many seconds for commits in flight, so that a stuck commit blocks no other.
 _LINGER_SECONDS = 0.05
-#: New parts are collected for at most this many turns of the event loop.
-_TURNS = 16
+#: New parts are collected for at most this many iterations of the event loop.
+_ITERATIONS = 16
 
 
 class _PartWithdrawnError(Exception):
@@ -294,7 +294,7 @@ def _share_of(part: Commit) -> float:
 
 async def _collect(unsent: list[Merge]) -> bool:
     """Let the calls that are about to end add their transactions, and tell whether any waits."""
-    for _ in range(_TURNS):
+    for _ in range(_ITERATIONS):
         before = [merge.share for merge in unsent]
         await asyncio.sleep(0)
         if before == [merge.share for merge in unsent]:

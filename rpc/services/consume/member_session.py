@@ -279,7 +279,7 @@ class MemberSession:
         self._handed = _Handed(message, confirmed, committed)
         self._handed_bytes.enter_context(self._egress.reserving(len(message)))
         self._wake.set()
-        # This delivery needs no turn, and makes the round longer for the members that wait for one.
+        # This delivery needs no turn, and makes the iteration longer for the members that wait for a turn.
         self._host.fetch_budget.let_next_pass()
 
     def _take_handed(self) -> bytes | None:

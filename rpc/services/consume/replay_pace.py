@@ -1,8 +1,8 @@
 """Keeps replays from filling the event loop while the broker reads cold data.
 
 A reader then asks the kernel about each batch, and shares the GIL with the threads that load them. So a step
-of the usual size takes many times as long, and a publish needs several passes of the loop. Replays therefore
-take turns (``Loading.turn``), and each finds the number of rows that it can read in a short step.
+of the usual size takes many times as long, and a publish needs several iterations of the loop. Replays
+therefore take turns (``Loading.turn``), and each finds the number of rows that it can read in a short step.
 """
 
 from __future__ import annotations

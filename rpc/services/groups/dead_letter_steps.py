@@ -47,7 +47,8 @@ _STEP_SECONDS = 30.0
 #: The pause between two tries doubles from the first value up to the second.
 _PAUSES = (0.02, 1.0)
 _MAX_OFFSETS = 10_000
-#: Decoding this many letters takes 2 to 4 ms. A publish needs several rounds of the loop, and waits in each.
+#: Decoding this many letters takes 2 to 4 ms. A publish needs several iterations of the loop, and waits in
+#: each.
 _DECODED_IN_A_STEP = 20
 
 #: Builds the operation that takes some letters off the list, and returns it with its batches.

@@ -17,7 +17,7 @@ COSTLY = holdfast.GroupDefinition(topics=["baskets"], where="1 in json.skus")
 
 @pytest.fixture
 async def comparisons(monkeypatch):
-    """Count the comparisons of list items in each pass of the event loop."""
+    """Count the comparisons of list items in each iteration of the event loop."""
     counts, stock = [0], values.equal
 
     def equal(*arguments):
@@ -74,7 +74,7 @@ async def test_all_groups_together_stay_within_the_budget(tmp_path, comparisons)
         found = await asyncio.gather(*streams, *calls)
     assert [record.offset for (record,) in found[:4]] == [60] * 4
     assert [len(records) for records in found[4:]] == [1] * 4
-    # A pass of the loop can hold the end of one turn and the next turn.
+    # An iteration of the loop can hold the end of one turn and the next turn.
     assert 0 < max(comparisons) < 2.5 * TURN_WORK
 
 

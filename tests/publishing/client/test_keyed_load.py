@@ -178,7 +178,7 @@ async def test_no_record_passes_one_with_its_deadline_that_was_given_up(refuses_
 
 
 def block_the_loop(rig: Rig, seconds: float) -> None:
-    """Let time pass within one turn of the loop, as a program does that reads a slow source."""
+    """Let time pass within one iteration of the loop, as a program does that reads a slow source."""
     loop, time = rig.producer.loop, rig.producer.loop.time
     loop.time = lambda: time() + seconds
 
