@@ -38,7 +38,7 @@ class LocalLink(Link):
     def __init__(self, broker: LocalBroker, *given: Any, **named: Any) -> None:
         super().__init__(*given, **named, timeout=math.inf)
         self._broker = broker
-        self._handed: bus_pb2.SubscribeResponse | None = None
+        self._pushed: bus_pb2.SubscribeResponse | None = None
         self._stream_here: Session | None = None
         #: The group may have messages for this member.
         self._notified = False
@@ -152,10 +152,10 @@ class LocalLink(Link):
             return False
         live, some = self._broker.live, False
         self._notified = False
-        handed, self._handed = self._handed, None
-        if handed is not None and session.unwritten is not None and session.ended is None:
+        pushed, self._pushed = self._pushed, None
+        if pushed is not None and session.unwritten is not None and session.ended is None:
             session.unwritten, some = None, True
-            self.receive(handed)
+            self.receive(pushed)
         while (message := live.next_message(session)) is not None:
             some = True
             self.receive(message)
@@ -175,10 +175,10 @@ class LocalLink(Link):
         """Tell whether the member has taken all its messages; see ``WaitingStream``."""
         return not self._notified
 
-    def hand(self, fetched: Fetched) -> None:
+    def push(self, fetched: Fetched) -> None:
         """Keep a delivery for the next turn."""
-        assert self._stream_here is not None, "only a member with a session is handed records"
-        self._handed, self._notified = self._encode(self._stream_here, fetched), True
+        assert self._stream_here is not None, "records are pushed only to a member with a session"
+        self._pushed, self._notified = self._encode(self._stream_here, fetched), True
 
     def _encode(self, session: Session, fetched: Fetched) -> bus_pb2.SubscribeResponse:
         raw = fetched_response(fetched, bus_pb2.Delivery(), partial(self._broker.live.alias_of, session))

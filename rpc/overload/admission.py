@@ -114,7 +114,7 @@ class Admission:
                 else:
                     self._waiting = deque(entry for entry in self._waiting if entry[1] is not turn)
                     self._urgent = deque(entry for entry in self._urgent if entry[1] is not turn)
-                    self._hand_out()
+                    self._admit_waiters()
                 raise
         else:
             self.calls += 1
@@ -125,7 +125,7 @@ class Admission:
         self.calls -= 1
         self.bytes -= size
         if self._waiting or self._urgent:
-            self._hand_out()
+            self._admit_waiters()
         if self._idle is not None and not self.calls and not self._idle.done():
             self._idle.set_result(None)
 
@@ -133,7 +133,7 @@ class Admission:
         """Correct the size of a request that entered with an estimate."""
         self.bytes += new - old
         if self._waiting or self._urgent:
-            self._hand_out()
+            self._admit_waiters()
 
     async def drain(self, timeout: float) -> bool:
         """Refuse new requests and wait until all are answered; return False after ``timeout`` seconds."""
@@ -168,7 +168,7 @@ class Admission:
         # A request that exceeds the whole limit is admitted when no other is in flight.
         return not self.calls or self._has_room(size, urgent=urgent)
 
-    def _hand_out(self) -> None:
+    def _admit_waiters(self) -> None:
         for line, urgent in ((self._urgent, True), (self._waiting, False)):
             while line:
                 if not self._fits(line[0][0], urgent=urgent):

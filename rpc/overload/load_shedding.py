@@ -265,7 +265,7 @@ class LoadShedder:
         except asyncio.CancelledError:
             if waiter in line:
                 self._remove(waiter, priority)
-                self._hand_out()
+                self._admit_waiters()
             elif not waiter.turn.cancelled() and waiter.turn.exception() is None:
                 self.leave(size, priority, waiter.own)  # Admission came just before the cancellation.
             raise
@@ -283,7 +283,7 @@ class LoadShedder:
         self._left += size
         self._served += 1
         if self._waiting:
-            self._hand_out()
+            self._admit_waiters()
 
     def cancel(self, size: int, priority: Priority, own: Usage | None = None) -> None:
         """Free capacity that was never used. Unlike ``leave``, this says nothing about the log's speed."""
@@ -330,7 +330,7 @@ class LoadShedder:
             and used.bytes - own.bytes < size_bound * _KEPT
         )
 
-    def _hand_out(self) -> None:
+    def _admit_waiters(self) -> None:
         for priority, line in self._lines.items():
             while line:
                 waiter = line.first()
@@ -357,7 +357,7 @@ class LoadShedder:
             self._emit(PublishShed(priority.word, "load", error.message))
         if not waiter.turn.done():
             waiter.turn.set_exception(error)
-        self._hand_out()
+        self._admit_waiters()
 
     def _refusal(self, priority: Priority, size: int) -> OverloadedError:
         now = asyncio.get_running_loop().time()

@@ -9,7 +9,7 @@ import pytest
 import holdfast
 from holdfast import GroupDefinition, Nack, Retry
 from holdfast.client.model.monitoring import merge_activity
-from holdfast.cluster.delivery.partition.handout_times import HandoutTimes
+from holdfast.cluster.delivery.partition.lease_times import LeaseTimes
 from holdfast.errors import InvalidArgumentError, LimitExceededError, UnknownGroupError
 from holdfast.rpc.services.monitoring import scans
 from holdfast.testing import TestBus
@@ -147,7 +147,7 @@ def test_the_plots_do_not_follow_a_broker_that_catches_up_after_a_restart(leader
 
 
 def test_the_age_of_a_delivery_stays_roughly_right_in_bounded_memory():
-    times = HandoutTimes()
+    times = LeaseTimes()
     for second in range(1, 5_001):
         times.note(second, float(second))
     assert times.of(0) is None

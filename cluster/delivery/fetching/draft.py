@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from holdfast.cluster.delivery.fetching.delivery_account import DeliveryAccount
 from holdfast.cluster.delivery.fetching.fetched import Fetched, as_slices, cut
-from holdfast.cluster.delivery.fetching.handout import Handout
 from holdfast.cluster.delivery.log.batch_cache import BatchCache, Columns
 from holdfast.cluster.delivery.partition.fetch import Pick
 from holdfast.cluster.delivery.partition.flow import Flow
@@ -17,7 +17,7 @@ MOST_LOOKED_AT = 16_384
 
 
 @dataclass(eq=False)
-class Draft(Handout):
+class Draft(DeliveryAccount):
     """Collects the records of one call of ``next_delivery``.
 
     Attributes:

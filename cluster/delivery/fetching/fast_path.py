@@ -10,8 +10,8 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
+from holdfast.cluster.delivery.fetching.delivery_account import DeliveryAccount
 from holdfast.cluster.delivery.fetching.fetched import Fetched, cut
-from holdfast.cluster.delivery.fetching.handout import Handout
 from holdfast.cluster.delivery.log.tails import Tail
 from holdfast.cluster.delivery.partition.flow import Flow
 from holdfast.cluster.delivery.partition.run_flow import RunFlow
@@ -29,12 +29,12 @@ _DEFAULTS = {name: getattr(_PLAIN, name) for name in PERMITTED_OPTIONS}
 
 
 class WaitingStream(Protocol):
-    """Describes a stream that can be handed a delivery by the fast path."""
+    """Describes a stream to which the fast path can push a delivery."""
 
     def can_take_fast_path(self) -> bool:
         """Tell whether the stream has nothing else to send, and may send records now."""
 
-    def hand(self, fetched: Fetched) -> None:
+    def push(self, fetched: Fetched) -> None:
         """Write a delivery before any other message, and then clear ``Session.unwritten``.
 
         If the session ends first, do neither.
@@ -46,20 +46,20 @@ def permits_fast_path(definition: Definition) -> bool:
     return replace(definition, **_DEFAULTS) == _PLAIN
 
 
-def tail_delivery(handout: Handout, flow: Flow, tail: Tail) -> Fetched | None:
+def tail_delivery(account: DeliveryAccount, flow: Flow, tail: Tail) -> Fetched | None:
     """Lease all of a flow's tail as one delivery, or lease nothing and return None."""
-    holder, stored = handout.holder, tail.stored
+    holder, stored = account.holder, tail.stored
     # Retention has removed unsettled records, and the search reports that.
     is_trimmed = tail.start_offset > flow.window.floor
-    if is_trimmed or stored.records > min(handout.allowance, flow.room):
+    if is_trimmed or stored.records > min(account.allowance, flow.room):
         return None
-    holder.share.measure(holder.in_flight, handout.now)
-    if not flow.lease_tail(tail, holder, handout.lease):
+    holder.share.measure(holder.in_flight, account.now)
+    if not flow.lease_tail(tail, holder, account.lease):
         return None
     if isinstance(flow, RunFlow):
-        handout.fetched.add_whole(flow, [stored])
+        account.fetched.add_whole(flow, [stored])
     else:
-        handout.fetched.add_sparse(cut(flow, [(stored.first, tail.columns)]))
-    handout.spend(stored.records)
+        account.fetched.add_sparse(cut(flow, [(stored.first, tail.columns)]))
+    account.spend(stored.records)
     holder.turn = 1  # The search also begins behind the flow that it has served last.
-    return handout.close()
+    return account.close()

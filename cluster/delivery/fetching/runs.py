@@ -143,7 +143,7 @@ class RunSender:
             self._flow.spend(first, end)
             self._draft.fetched.spent.append((self._flow, (first, end)))
         else:
-            self._flow.hand_out_run(first, end, self._holder, self._draft.lease)
+            self._flow.lease_run(first, end, self._holder, self._draft.lease)
 
 
 def _lacks_copies(stored: Slice) -> bool:

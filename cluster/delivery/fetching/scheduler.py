@@ -85,14 +85,14 @@ def next_delivery(
     if not flows:
         return None
     room, allowance = holder.load.room(room), min(allowance, holder.credits)
-    hand_out = Selection(Draft(group, holder, now, allowance, reader, cache, room, stamp_us, lingered))
-    if not (flows := hand_out.with_known_keys(flows)):
+    selection = Selection(Draft(group, holder, now, allowance, reader, cache, room, stamp_us, lingered))
+    if not (flows := selection.with_known_keys(flows)):
         return None
-    return _choose(hand_out, group, holder, flows, retries_first, now, stamp_us)
+    return _choose(selection, group, holder, flows, retries_first, now, stamp_us)
 
 
 def _choose(
-    hand_out: Selection,
+    selection: Selection,
     group: Delivering,
     holder: Holder,
     flows: Sequence[Flow],
@@ -107,23 +107,23 @@ def _choose(
     if holder.suspect_turns.is_new:
         _rest_after_crashes(group, holder, failing, now, stamp_us)
     rests = holder.suspect_turns.rests(now)
-    suspected = hand_out.with_suspects(failing)
+    suspected = selection.with_suspects(failing)
     alone = search.alone(suspected, holder, stamp_us, int(rests)) if suspected else []
     if search.stands_aside(holder, alone):
         if holder.in_flight:
             return None
-        if (fetched := hand_out.suspects(alone)) is not None:
+        if (fetched := selection.suspects(alone)) is not None:
             return fetched
     if suspected:
         holder.share.has_left_some = True
-        if (fetched := hand_out.suspects(search.together(suspected, holder, stamp_us))) is not None:
+        if (fetched := selection.suspects(search.together(suspected, holder, stamp_us))) is not None:
             return fetched
     if holds_suspects and holder.share.is_handler:
-        fetched = _without_prefetch(hand_out, holder, flows, retries_first)
+        fetched = _without_prefetch(selection, holder, flows, retries_first)
     else:
-        fetched = hand_out.from_all(flows, retries_first)
+        fetched = selection.from_all(flows, retries_first)
     if fetched is None and rests and not holder.in_flight:
-        return hand_out.suspects(search.alone(suspected, holder, stamp_us, 0))
+        return selection.suspects(search.alone(suspected, holder, stamp_us, 0))
     return fetched
 
 
@@ -146,15 +146,15 @@ def _rest_after_crashes(
 
 
 def _without_prefetch(
-    hand_out: Selection, holder: Holder, flows: Sequence[Flow], retries_first: int
+    selection: Selection, holder: Holder, flows: Sequence[Flow], retries_first: int
 ) -> Fetched | None:
     """Lease only as many records as a handler that holds suspects can begin at once.
 
     Its next suspect would wait behind prefetched records, and a crash would lose those records too.
     """
-    hand_out.limit(max(holder.concurrency - holder.in_flight, 0))
+    selection.limit(max(holder.concurrency - holder.in_flight, 0))
     holder.share.has_left_some = True
-    return hand_out.from_all(flows, retries_first)
+    return selection.from_all(flows, retries_first)
 
 
 def take_up(

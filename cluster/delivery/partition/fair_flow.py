@@ -414,13 +414,13 @@ class FairFlow(KeyedFlow):
         self.leases.met[offset] = column.tenant_at(offset)
         return column.queue_id_at(offset) if self._by_key else 0
 
-    def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
+    def lease_retry(self, offset: int, holder: Holder, lease: int) -> None:
         """Lease a failed record again; it counts against its tenant's limits but does not wait for them."""
         tenant, row = self.leases.met.get(offset, NOBODY), self.retrying.get(offset)
         # A record that keeps killing workers would put its tenant ever deeper in debt, and starve the tenant.
         if row is None or not row.attempts or self.limits.allows(tenant):
             self._limiter.spend(tenant, self._claimant, 0, 1)
-        super().hand_out(offset, holder, lease)
+        super().lease_retry(offset, holder, lease)
 
     def hold(
         self,

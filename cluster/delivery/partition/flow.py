@@ -100,7 +100,7 @@ class Flow(FlowRows):
     def pick_failed(self, fetch: Fetch, offset: int) -> Pick:
         """Lease a certain failed record that is due."""
         columns = fetch.columns(offset)
-        self.hand_out(offset, fetch.holder, fetch.lease)
+        self.lease_retry(offset, fetch.holder, fetch.lease)
         return offset, columns
 
     def may_retry(self, offset: int, holder: Holder, stamp_us: int) -> bool:
@@ -378,7 +378,7 @@ class Flow(FlowRows):
         return self.retrying.due_suspects(stamp_us)
 
     @abstractmethod
-    def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
+    def lease_retry(self, offset: int, holder: Holder, lease: int) -> None:
         """Lease a failed record that is due to ``holder``."""
 
     @abstractmethod

@@ -189,7 +189,7 @@ class KeyedFlow(Flow):
                     self._ghosts.remove(offset)
             self.unknown_keys.remove(offset)
 
-    def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
+    def lease_retry(self, offset: int, holder: Holder, lease: int) -> None:
         """Lease a failed record that is due, and hold its key's queue."""
         row = self.retrying.get(offset)
         assert row is not None, "what failed has a row"

@@ -76,15 +76,15 @@ class OrderedFlow(RunFlow):
             return None
         return Single(offset) if row.is_due(stamp_us) else None
 
-    def hand_out_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
+    def lease_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
         """Lease the run that ``front`` returned, or its first part, to ``holder``."""
         self.leases.add(holder, first, end, lease)
         self.cursor = end
         self.seen = max(self.seen, end)
 
-    def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
+    def lease_retry(self, offset: int, holder: Holder, lease: int) -> None:
         """Lease the failed record at the cursor to ``holder``."""
-        self.hand_out_run(offset, offset + 1, holder, lease)
+        self.lease_run(offset, offset + 1, holder, lease)
 
     def nack(
         self, holder: Holder, lease: int, offset: int, kind: bus_pb2.NackKind = bus_pb2.NACK_KIND_RETRY

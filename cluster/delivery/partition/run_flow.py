@@ -26,14 +26,14 @@ class RunFlow(Flow):
         """Return the records that a member may be sent next, or None if there are none."""
 
     @abstractmethod
-    def hand_out_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
+    def lease_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
         """Lease the run that ``front`` returned, or its first part, to ``holder``."""
 
     def lease_tail(self, tail: Tail, holder: Holder, lease: int) -> bool:
         # The time matters only for retries, and a flow on the fast path has none.
         if self.front(holder, stamp_us=0) != Run(tail.stored.first, None):
             return False
-        self.hand_out_run(tail.stored.first, tail.stored.last + 1, holder, lease)
+        self.lease_run(tail.stored.first, tail.stored.last + 1, holder, lease)
         return True
 
     def _stop(self, offset: int) -> int | None:

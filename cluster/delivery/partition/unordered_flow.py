@@ -49,7 +49,7 @@ class UnorderedFlow(RunFlow):
                 break
             end = min(run.stop, run.first + fetch.allowance - len(picks))
             found = [(offset, fetch.columns(offset)) for offset in range(run.first, end)]
-            self.hand_out_run(run.first, end, holder, fetch.lease)
+            self.lease_run(run.first, end, holder, fetch.lease)
             picks += found
             used += sum(columns.size_of(offset - columns.base) for offset, columns in found)
 
@@ -80,7 +80,7 @@ class UnorderedFlow(RunFlow):
             else:
                 return Run(offset, self._stop(offset))
 
-    def hand_out_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
+    def lease_run(self, first: int, end: int, holder: Holder, lease: int) -> None:
         """Lease the run that ``front`` returned, or its first part, to ``holder``."""
         self.leases.add(holder, first, end, lease)
         if self.returned:
@@ -89,7 +89,7 @@ class UnorderedFlow(RunFlow):
             self.cursor = end
             self.seen = max(self.seen, end)
 
-    def hand_out(self, offset: int, holder: Holder, lease: int) -> None:
+    def lease_retry(self, offset: int, holder: Holder, lease: int) -> None:
         """Lease a failed record that is due to ``holder``."""
         self.retrying.disarm(offset)
         self.leases.add(holder, offset, offset + 1, lease)

@@ -48,7 +48,7 @@ _EARLY_S = 0.002
 _UNCOUNTED_BYTES = 128
 
 
-class _Handed(NamedTuple):
+class _Pushed(NamedTuple):
     """Holds a serialised delivery, and the confirmations that it has taken from its session."""
 
     message: bytes
@@ -100,8 +100,8 @@ class MemberSession:
         self._waits_until = 0.0
         self._is_waiting = False
         #: A delivery on the fast path waits here for the stream's next step, and counts in ``egress``.
-        self._handed: _Handed | None = None
-        self._handed_bytes = ExitStack()
+        self._pushed: _Pushed | None = None
+        self._pushed_bytes = ExitStack()
         #: The acks that are applied only after the next delivery has been sent.
         self._deferred_settle: bus_pb2.SubscribeRequest | None = None
         self._notice_due = session.holder.credits == 0
@@ -116,7 +116,7 @@ class MemberSession:
     def close(self) -> None:
         """Apply the deferred acks and cancel the timer. Call this before the session leaves its group."""
         self._alarm.cancel()
-        self._handed_bytes.close()
+        self._pushed_bytes.close()
         try:
             self._take_deferred()
         except HoldfastError:
@@ -221,14 +221,14 @@ class MemberSession:
         while True:
             self._wake.clear()
             if session.ended is not None:
-                self._drop_handed()
+                self._drop_pushed()
                 if (last := self._held_confirmations()) is not None:
                     yield last
                 raise session.ended
             # An at-most-once group settles records before it sends them. Hold back confirmations until those
             # records are sent, because a stopping member takes a confirmation to mean that none will follow.
             is_owed = self._live.owes(session)
-            message = self._take_handed() or self._next_control(
+            message = self._take_pushed() or self._next_control(
                 confirmations=self._confirmations_due() and not is_owed
             )
             if message is None and (is_owed or self._asks):
@@ -272,30 +272,30 @@ class MemberSession:
         # Only the stream's own task knows its caller, so a check of grants is left to the search.
         return self._access.covers(self._live.definition_for(self._session))
 
-    def hand(self, fetched: Fetched) -> None:
+    def push(self, fetched: Fetched) -> None:
         """Have a delivery written next. Serialise it now, because a later message may change an alias."""
         confirmed, committed = list(self._session.confirmed), dict(self._session.committed)
         message = self._serialise(fetched)
-        self._handed = _Handed(message, confirmed, committed)
-        self._handed_bytes.enter_context(self._egress.reserving(len(message)))
+        self._pushed = _Pushed(message, confirmed, committed)
+        self._pushed_bytes.enter_context(self._egress.reserving(len(message)))
         self._wake.set()
         # This delivery needs no turn, and makes the iteration longer for the members that wait for a turn.
         self._host.fetch_budget.let_next_pass()
 
-    def _take_handed(self) -> bytes | None:
-        """Return the handed delivery, if there is one, which counts as written from now on."""
-        if (handed := self._handed) is None:
+    def _take_pushed(self) -> bytes | None:
+        """Return the pushed delivery, if there is one, which counts as written from now on."""
+        if (pushed := self._pushed) is None:
             return None
-        self._handed = self._session.unwritten = None
-        self._handed_bytes.close()
-        return handed.message
+        self._pushed = self._session.unwritten = None
+        self._pushed_bytes.close()
+        return pushed.message
 
-    def _drop_handed(self) -> None:
+    def _drop_pushed(self) -> None:
         """Give the confirmations of an unwritten delivery back to the session, for its last message."""
-        if (handed := self._handed) is not None:
-            self._handed, session = None, self._session
-            session.confirmed = handed.confirmed + session.confirmed
-            session.committed = handed.committed | session.committed
+        if (pushed := self._pushed) is not None:
+            self._pushed, session = None, self._session
+            session.confirmed = pushed.confirmed + session.confirmed
+            session.committed = pushed.committed | session.committed
 
     def _held_confirmations(self) -> bytes | None:
         """Return the confirmations that wait for another message, because none has come or will come."""

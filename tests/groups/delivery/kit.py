@@ -38,7 +38,7 @@ class Sleeper(Client):
     def can_take_fast_path(self) -> bool:
         return not self.woken
 
-    def hand(self, fetched) -> None:
+    def push(self, fetched) -> None:
         self.woken, self.session.unwritten = True, None
         self.fast_deliveries += 1
         self._take(fetched)

@@ -100,7 +100,7 @@ def test_the_batches_of_one_report_share_a_delivery(monkeypatch, ordering):
     assert [each.lease for each in member.handed.values()] == [1, 1]
 
 
-def test_a_group_whose_change_cannot_be_read_yet_is_handed_nothing():
+def test_a_group_whose_change_cannot_be_read_yet_gets_no_push():
     world, (member,) = group(bus_pb2.ORDERING_PARTITION, 1)
     world.leader.changed([GROUP], world.index + 2)
     world.publish("t", 0, b"a")
@@ -125,7 +125,7 @@ def test_all_groups_share_one_read_and_an_ack_needs_none():
     world.advance(1)
     read = world.group.state.context.read = Mock(wraps=world.store.read)
     world.publish("t", 0, b"a")
-    assert [each.hand.call_count for each in others] == [1] * 5
+    assert [each.push.call_count for each in others] == [1] * 5
     member.ack(("t", 0, 0))
     world.advance(1)
     assert (world.floor(), read.call_count) == (1, 1)
@@ -137,10 +137,10 @@ def test_all_groups_share_one_read_and_an_ack_needs_none():
 def test_an_error_ends_only_the_stream_that_has_met_it(error, reason):
     world, _ = group(bus_pb2.ORDERING_KEY, 1)
     failing, healthy = waiting_stream(world, "failing"), waiting_stream(world, "healthy")
-    failing.hand.side_effect = error
+    failing.push.side_effect = error
     world.publish("t", 0, b"a")
     assert failing.session.ended.reason == reason
-    assert (healthy.session.ended, healthy.hand.call_count) == (None, 1)
+    assert (healthy.session.ended, healthy.push.call_count) == (None, 1)
 
 
 @pytest.mark.release

@@ -118,7 +118,7 @@ def _for_slow_caller(state: GroupState, session: Session, error: str, now: float
     for 1 s, so it is not charged.
     """
     holder, longest = session.holder, state.definition.max_lease_ms / 1_000
-    if ran_alone(state, session) and now - holder.handouts.last_outcome >= longest * (1 - RESOLUTION):
+    if ran_alone(state, session) and now - holder.lease_times.last_outcome >= longest * (1 - RESOLUTION):
         # A suspect needs the cause LOST to remain a suspect.
         return Blame(_begun(state, session), LOST if holder.alone else EXPIRED, error)
     return _search(state, holder, error)

@@ -149,7 +149,7 @@ def load_claimed_rows(reader: Reader, holding: Sequence[Held]) -> None:
 def continue_calls(partitions: GroupPartitions, session: Session, now: float) -> None:
     """Time a returning member's calls anew, except for its oldest, which frequent forks must not hide."""
     if session.hello.holding:
-        session.holder.handouts.note(0, now)
+        session.holder.lease_times.note(0, now)
         if before := session.earlier and session.earlier.holder:
             leases = ((it.key, lease) for it in partitions for lease in it.flow.leases.of(before))
             calls = (

@@ -231,7 +231,7 @@ def _begun(group: LiveGroup, lag: FlowLag, leases: list[Lease], now: float) -> I
         # These records have no leases. Only a member's lack of credits shows that it holds some.
         for member in _readers(group, lag.topic):
             if member.accepts_records and not member.holder.takes:
-                yield from calls(member.holder, [None], member.holder.handouts.last_outcome)
+                yield from calls(member.holder, [None], member.holder.lease_times.last_outcome)
 
 
 def _allowed_seconds(group: LiveGroup, holder: Holder) -> float:
@@ -244,7 +244,7 @@ def _allowed_seconds(group: LiveGroup, holder: Holder) -> float:
 def _time_limit(group: LiveGroup, holder: Holder, now: float) -> float:
     """Return how long a member may hold a begun record: for one call of each partition that takes a turn."""
     state, allowed = group.state, _allowed_seconds(group, holder)
-    is_moving = holder.handouts.has_long_calls and now - holder.handouts.last_outcome <= allowed
+    is_moving = holder.lease_times.has_long_calls and now - holder.lease_times.last_outcome <= allowed
     if not (state.owned and is_moving):
         return allowed
     # If a member runs one call at a time, each outcome that it sends proves that no call hangs.

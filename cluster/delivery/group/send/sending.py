@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from holdfast.cluster.delivery.events import OutcomesReceived
 from holdfast.cluster.delivery.fetching.catch_up import CatchUp
+from holdfast.cluster.delivery.fetching.delivery_account import DeliveryAccount
 from holdfast.cluster.delivery.fetching.fast_path import tail_delivery
 from holdfast.cluster.delivery.fetching.fetched import Fetched
-from holdfast.cluster.delivery.fetching.handout import Handout
 from holdfast.cluster.delivery.fetching.retry_turns import RetryTurns
 from holdfast.cluster.delivery.fetching.scheduler import next_delivery
 from holdfast.cluster.delivery.fetching.suspects import SuspectSearch
@@ -198,7 +198,8 @@ class Sending:
         flow, allowed = self._state.partitions.by_key[tails.key].flow, self._allowance(session, now)
         if not allowed or (tail := tails.at(flow.cursor)) is None:
             return None
-        if (fetched := tail_delivery(Handout(self, session.holder, now, allowed), flow, tail)) is None:
+        account = DeliveryAccount(self, session.holder, now, allowed)
+        if (fetched := tail_delivery(account, flow, tail)) is None:
             return None
         session.unwritten = flow.key, range(tail.stored.first, tail.stored.last + 1)
         self.turns.stop_waiting(session)

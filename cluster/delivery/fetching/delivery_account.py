@@ -11,7 +11,7 @@ from holdfast.cluster.delivery.partition.leases import Holder
 
 
 @dataclass(eq=False)
-class Handout:
+class DeliveryAccount:
     """Counts the records of one delivery against their member, however they were chosen.
 
     Attributes:
@@ -36,7 +36,7 @@ class Handout:
         """Note the delivery, which must have records, with its holder, and return it."""
         fetched, holder = self.fetched, self.holder
         if fetched.spent:
-            holder.handouts.last_outcome = self.now
+            holder.lease_times.last_outcome = self.now
         else:
             holder.lease = fetched.lease = self.lease
             holder.load.sent(fetched.records, fetched.bytes)
@@ -46,7 +46,7 @@ class Handout:
             fetched.has_backlog |= holder.share.has_paused
             holder.share.has_paused = False
             fetched.has_backlog = fetched.has_backlog or cannot_fill(self.group, holder, fetched)
-            holder.handouts.note(fetched.lease, self.now)
+            holder.lease_times.note(fetched.lease, self.now)
             if longest := self.group.definition.max_lease_ms:
                 holder.note_lease(fetched.lease, self.now, longest / 1_000, self.group.owned_partitions)
                 holder.note_parts(fetched.lease, [flow.key for flow in fetched.flows])

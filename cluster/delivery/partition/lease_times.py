@@ -11,7 +11,7 @@ _LONG_CALL_S = 30.0
 _FIRST_LEASE = itemgetter(0)
 
 
-class HandoutTimes:
+class LeaseTimes:
     """Keeps a bounded list of periods: many for recent deliveries, and few for old ones."""
 
     __slots__ = ("_periods", "has_long_calls", "last_outcome")
