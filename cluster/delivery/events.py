@@ -138,12 +138,12 @@ class RecordsCharged:
 
 @dataclass(frozen=True, slots=True)
 class RecordsReturned:
-    """Reports records that came back to their group. All but ``dying`` of them are delivered again."""
+    """Reports records that came back to their group. All but ``exhausted`` of them are delivered again."""
 
     group: str
     cause: str  # This is a ``redeliveries.Cause``.
     records: int
-    dying: int = 0
+    exhausted: int = 0
 
 
 @dataclass(frozen=True, slots=True)

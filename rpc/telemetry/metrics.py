@@ -319,7 +319,7 @@ def _deliveries(meter: Instruments) -> dict[type, Handler]:
     )
 
     def on_returned(event: delivery.RecordsReturned) -> None:
-        again.add(event.records - event.dying, {"group": event.group, "cause": event.cause})
+        again.add(event.records - event.exhausted, {"group": event.group, "cause": event.cause})
         if event.cause in _TAKEN_BACK:
             settle[_TAKEN_BACK[event.cause]].add(event.records, {"group": event.group})
 

@@ -132,7 +132,7 @@ def test_outcomes_of_records_are_counted_per_group() -> None:
         for number, cause in ((10, "nack"), (13, "rejected"), (14, "parked")):
             made.sink(delivery.RecordsCharged("billing", cause, number))
         made.sink(delivery.RecordsReturned("billing", "silence", 11))
-        made.sink(delivery.RecordsReturned("billing", "death", 12, dying=1))
+        made.sink(delivery.RecordsReturned("billing", "death", 12, exhausted=1))
         made.sink(delivery.RecordsDied("billing", 3))
         made.sink(delivery.GroupRebalanced("billing", 7, 2, 8, 4, 1))
         made.sink(delivery.GroupDiverged("billing", "STALE_GROUP"))

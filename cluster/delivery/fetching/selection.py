@@ -249,7 +249,7 @@ class Selection:
         """Return the drained flows that this fetch does not open. Each is opened by one of the next ones."""
         if len(flows) <= _MOST_DRAINED:
             return ()
-        drained = [flow for flow in flows if flow.is_drained and not flow.dying]
+        drained = [flow for flow in flows if flow.is_drained and not flow.has_exhausted]
         drained.sort(key=attrgetter("opened_at"))
         return set(drained[_MOST_DRAINED:])
 
@@ -263,7 +263,7 @@ class Selection:
         # fetch again, because nothing else may wake it.
         if may_find_suspects:
             self._draft.came_to_due |= len(flow.due_suspects(self._holder, self._stamp_us)) > suspects
-        if flow.dying:
+        if flow.has_exhausted:
             self._group.queue_event(Exhausted(flow))
         flow.at_end = flow.cursor >= fetch.end  # This fetch may have leased the last record.
         if flow.pause_changed():

@@ -353,7 +353,7 @@ class Flow(FlowRows):
             if to.lender is holder:
                 for it in self.leases.take(to, lease, first, end):
                     self.leases.restore(it)
-                    self._let_go.update(range(it.first, it.end))
+                    self._renounced.update(range(it.first, it.end))
                     found = True
         return found
 
@@ -361,10 +361,10 @@ class Flow(FlowRows):
         """End a transaction's leases; return them ascending, each with whether the member renounced it."""
         if to in self._transactions:
             self._transactions.remove(to)
-        held = [(it, it.first in self._let_go) for it in self.leases.drop(to)]
+        held = [(it, it.first in self._renounced) for it in self.leases.drop(to)]
         for it, renounced in held:
             if renounced:
-                self._let_go.difference_update(range(it.first, it.end))
+                self._renounced.difference_update(range(it.first, it.end))
         return held
 
     # -- what each kind of ordering does ------------------------------------

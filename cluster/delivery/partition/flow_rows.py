@@ -88,13 +88,13 @@ class FlowRows(ABC):
         self.pause: Pause | None = None
         self._extended: dict[int, float] = {}
         self._releases: dict[int, tuple[Holder, int, int]] = {}
-        #: ``_transactions`` lists the undecided transactions that hold leases in this partition. ``_let_go``
-        #: holds the offsets of those leases that members have acked or nacked meanwhile.
+        #: ``_transactions`` lists the undecided transactions that hold leases in this partition.
+        #: ``_renounced`` holds the offsets of those leases that members have acked or nacked meanwhile.
         self._transactions: list[Holder] = []
-        self._let_go: set[int] = set()
-        self._dying: deque[int] = deque()
-        #: If true, ``_dying`` may lack records that were exhausted at a load, or are under a new limit.
-        self.may_lack_dying = False
+        self._renounced: set[int] = set()
+        self._exhausted: deque[int] = deque()
+        #: If true, ``_exhausted`` may lack records that were exhausted at a load, or are under a new limit.
+        self.may_lack_exhausted = False
         #: At least this many offsets below the cursor are settled.
         self._passed = 0
         self.max_unacked = self._max_ahead = 0
@@ -107,7 +107,7 @@ class FlowRows(ABC):
         self.window, self.retrying = window, retrying
         self.cursor = self.durable = window.floor
         self.seen = max(self.seen, self._settled_top, retrying.top)
-        self.may_lack_dying = retrying.may_have_exhausted
+        self.may_lack_exhausted = retrying.may_have_exhausted
         self.at_end = False
         self.rewritten_at = 0
 
@@ -162,13 +162,13 @@ class FlowRows(ABC):
         self.cursor = self.seen = self.judged = self._passed = floor
         self.rewritten_at, self.lost = 0, ()
         self.at_end = False
-        self._dying.clear()
+        self._exhausted.clear()
         self._extended.clear()
         self._releases.clear()
         for it in self.leases:
             it.holder.note_seek(it.end - it.first)
         self._void_leases()
-        self._let_go = {offset for offset in self._let_go if self.leases.at(offset) is not None}
+        self._renounced = {offset for offset in self._renounced if self.leases.at(offset) is not None}
 
     def redefine(self, definition: Definition) -> None:
         """Apply the limits of a new definition; a group's ordering never changes."""
@@ -178,7 +178,7 @@ class FlowRows(ABC):
         has_new_limit = self.retrying.max_attempts != definition.max_attempts
         self.retrying.redefine(definition)
         if has_new_limit:
-            self.may_lack_dying = self.retrying.may_have_exhausted
+            self.may_lack_exhausted = self.retrying.may_have_exhausted
 
     def touch(self) -> None:
         """Note that records were appended to the partition."""
@@ -253,28 +253,28 @@ class FlowRows(ABC):
             self._unfail(offset, row.queue_id)
 
     @property
-    def dying(self) -> bool:
-        """Tell whether ``find_dying`` or ``take_dying`` has work."""
-        return self.may_lack_dying or bool(self._dying)
+    def has_exhausted(self) -> bool:
+        """Tell whether ``find_exhausted`` or ``take_exhausted`` has work."""
+        return self.may_lack_exhausted or bool(self._exhausted)
 
-    def find_dying(self) -> None:
-        """Search all retries for exhausted records if the flow ``may_lack_dying``."""
-        if self.may_lack_dying:
-            self.may_lack_dying = False
+    def find_exhausted(self) -> None:
+        """Search all retries for exhausted records if the flow ``may_lack_exhausted``."""
+        if self.may_lack_exhausted:
+            self.may_lack_exhausted = False
             for offset in self.retrying.all_exhausted():
                 self._arm(offset)
 
-    def take_dying(self, most: int = UNLIMITED) -> list[Charged]:
+    def take_exhausted(self, most: int = UNLIMITED) -> list[Charged]:
         """Charge up to ``most`` records that have used all attempts, and return them for dead-lettering."""
         charges: list[Charged] = []
-        while self._dying and len(charges) < most:
-            if self.retrying.exhausted(offset := self._dying.popleft()):
+        while self._exhausted and len(charges) < most:
+            if self.retrying.exhausted(offset := self._exhausted.popleft()):
                 charges.append(self.recharge(offset))
             elif offset in self.retrying:
                 self._arm(offset)  # A higher limit has given the record further attempts.
         return charges
 
-    def let_go(self, stamp_us: int, most: int = UNLIMITED) -> list[Charged]:
+    def take_ended_parks(self, stamp_us: int, most: int = UNLIMITED) -> list[Charged]:
         """Charge up to ``most`` records whose parking time is over, and return them for the log to unpark."""
         return [self.recharge(offset) for offset in self.retrying.over_parks(stamp_us, most)]
 
@@ -324,8 +324,8 @@ class FlowRows(ABC):
 
     @property
     def may_send_retries(self) -> bool:
-        """Tell whether the flow has failed records, and ``find_dying`` has set the exhausted ones aside."""
-        return len(self.retrying) > 0 and not self.may_lack_dying
+        """Tell whether the flow has failed records, and has already set the exhausted ones aside."""
+        return len(self.retrying) > 0 and not self.may_lack_exhausted
 
     @property
     def next_offset(self) -> int:

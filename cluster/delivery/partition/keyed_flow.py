@@ -388,7 +388,7 @@ class KeyedFlow(Flow):
             return
         if self.retrying.exhausted(offset):
             self.retrying.disarm(offset)
-            self._dying.append(offset)
+            self._exhausted.append(offset)
         elif offset < self.cursor and (
             not row.queue_id or self.key_queues.waiting.get(row.queue_id) == offset
         ):

@@ -72,7 +72,7 @@ class OrderedFlow(RunFlow):
         if row is None:
             return Run(offset, self._stop(offset))
         if self.retrying.exhausted(offset):
-            self._dying.append(offset)
+            self._exhausted.append(offset)
             return None
         return Single(offset) if row.is_due(stamp_us) else None
 
@@ -203,7 +203,7 @@ class OrderedFlow(RunFlow):
     def _arm(self, offset: int) -> None:
         self.at_end = False
         if self.retrying.exhausted(offset) and self.leases.at(offset) is None:
-            self._dying.append(offset)
+            self._exhausted.append(offset)
 
     def _unfail(self, offset: int, queue_id: int) -> None:
         self.cursor = min(self.cursor, offset)

@@ -135,7 +135,7 @@ class UnorderedFlow(RunFlow):
             return
         if self.retrying.exhausted(offset):
             self.retrying.disarm(offset)
-            self._dying.append(offset)
+            self._exhausted.append(offset)
         elif offset < self.cursor:
             self.retrying.arm(offset)
 

@@ -131,12 +131,12 @@ def test_a_parked_key_waits_until_its_park_ends() -> None:
     park = bus_pb2.NACK_KIND_PARK
     w.apply([w.flow.nack(a, 1, 0, park).charge], log_pb2.RETRY_CAUSE_PARK, delay_ms=50)
     w.apply([w.flow.nack(a, 1, 1, park).charge], log_pb2.RETRY_CAUSE_PARK)
-    assert w.flow.let_go(w.stamp_us + 49_999) == []
+    assert w.flow.take_ended_parks(w.stamp_us + 49_999) == []
     w.stamp_us += 50_000
     assert w.offsets(a) == [], "a park is over when the log says so"
-    over = w.flow.let_go(w.stamp_us)
+    over = w.flow.take_ended_parks(w.stamp_us)
     assert [it.offset for it in over] == [0]
-    assert w.flow.let_go(w.stamp_us) == []
+    assert w.flow.take_ended_parks(w.stamp_us) == []
     w.apply(over, log_pb2.RETRY_CAUSE_LET_GO)
     assert w.offsets(a) == [0]
     row = w.log.retries(0)[1]
@@ -166,11 +166,11 @@ def test_changing_max_attempts_applies_to_records_that_already_failed() -> None:
     assert w.offsets(a) == [0]
     w.flow.nack(a, 0, 0, RELEASE)
     w.flow.redefine(defined(Ordering.KEY, max_attempts=1, dead_letter_topic="dead"))
-    w.flow.find_dying()
-    dying = w.flow.take_dying()
-    assert [it.offset for it in dying] == [0]
-    assert w.flow.take_dying() == []
-    assert dying[0].queue_id == queue_id_of(b"k")
+    w.flow.find_exhausted()
+    exhausted = w.flow.take_exhausted()
+    assert [it.offset for it in exhausted] == [0]
+    assert w.flow.take_exhausted() == []
+    assert exhausted[0].queue_id == queue_id_of(b"k")
 
 
 def test_a_key_stays_blocked_until_the_lease_of_a_trimmed_record_ends() -> None:

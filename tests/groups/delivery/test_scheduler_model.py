@@ -139,9 +139,9 @@ class GroupModel(RuleBasedStateMachine):
         """What a coordinator does whenever something happened: dead letters, and parks that are over."""
         self.sought &= self.ghosts.keys()
         for number, flow in self.group.flows.items():
-            flow.find_dying()
-            self._charge(number, flow.take_dying(), log_pb2.RETRY_CAUSE_LET_GO)
-            self._charge(number, flow.let_go(self.stamp_us), log_pb2.RETRY_CAUSE_LET_GO)
+            flow.find_exhausted()
+            self._charge(number, flow.take_exhausted(), log_pb2.RETRY_CAUSE_LET_GO)
+            self._charge(number, flow.take_ended_parks(self.stamp_us), log_pb2.RETRY_CAUSE_LET_GO)
 
     def _settled(self, number: int, ranges: list[tuple[int, int]]) -> None:
         found = {offset for first, end in ranges for offset in range(first, end)}

@@ -269,7 +269,7 @@ class MemberAdmission:
             keep: leases that were extended beyond this time stay. With None, extensions are ignored.
             through: the highest lease number to end, or None for all leases.
         """
-        held, dying = session.holder.in_flight, 0
+        held, exhausted = session.holder.in_flight, 0
         # A caller of `Receive` has no connection to lose. Its restored lease ends with its receiver's seat.
         is_silent_caller = session.hello.by_calls and cause in (Cause.SILENCE, Cause.DEATH)
         places = self._places_of(session) if is_silent_caller else set()
@@ -289,7 +289,7 @@ class MemberAdmission:
                 session.holder.hanging.add((partition.key, each.offset))
             width = blamed.widths.get((partition.key, each.offset), 0)
             self._progress.charge(partition, each, blamed.cause, now, blamed.error, width)
-            dying += blame.is_fatal(self.state, partition, each.offset, blamed.cause)
+            exhausted += blame.is_fatal(self.state, partition, each.offset, blamed.cause)
         returned = held - session.holder.in_flight
         if returned and is_silent_caller:
             self._silences.note_caller(self.state.name, session, places - self._places_of(session), now)
@@ -297,7 +297,7 @@ class MemberAdmission:
             self._silences.note_stream(self.state.name, session.member, session.name, now)
         if cause is Cause.MAX_LEASE and returned:
             session.holder.has_overrun = session.holder.is_stalled = True
-        self._progress.count_returned(cause, returned, now, dying)
+        self._progress.count_returned(cause, returned, now, exhausted)
         if session.stored is not None:
             session.notify()  # Wake the member's receiver, which then rewrites the stored lease.
         self.state.rebalance_due |= bool(self.state.rebalance.draining)

@@ -95,19 +95,19 @@ class FlowProgress:
         partition.flow.add_lost(ranges_from(offsets))
         self._settling.lost(partition.key, partition.flow.lost, now)
 
-    def count_returned(self, cause: Cause, records: int, now: float, dying: int = 0) -> None:
-        """Count records that came back to the group. All but ``dying`` of them are delivered again."""
+    def count_returned(self, cause: Cause, records: int, now: float, exhausted: int = 0) -> None:
+        """Count records that came back to the group. All but ``exhausted`` of them are delivered again."""
         if records > 0:
-            self._state.context.report(RecordsReturned(self._state.name, cause.value, records, dying))
-        if records > dying and self._state.context.level() >= REDELIVERIES.level:
-            self._settling.count_redeliveries(cause.value, records - dying, now)
+            self._state.context.report(RecordsReturned(self._state.name, cause.value, records, exhausted))
+        if records > exhausted and self._state.context.level() >= REDELIVERIES.level:
+            self._settling.count_redeliveries(cause.value, records - exhausted, now)
 
     def end_exhausted(self, partition: GroupPartition, now: float) -> None:
         """Queue for dead-lettering the records that have no attempt left under the current definition."""
-        if partition.flow.may_lack_dying:
+        if partition.flow.may_lack_exhausted:
             self._to_search[partition.key] = None
             self._let_go(self._search(), now)
-        elif partition.flow.dying:
+        elif partition.flow.has_exhausted:
             self._let_go([partition.key], now)
 
     @property
@@ -122,7 +122,7 @@ class FlowProgress:
             del self._to_search[key := next(iter(self._to_search))]
             if (partition := self._state.partitions.get(key)) is not None:
                 self._rows_to_search -= len(partition.flow.retrying)
-                partition.flow.find_dying()
+                partition.flow.find_exhausted()
                 self._notifications.wake(partition)
                 searched.append(key)
         return searched
@@ -142,8 +142,8 @@ class FlowProgress:
         while self._to_let_go and room > 0:
             key = next(iter(self._to_let_go))
             if (partition := self._state.partitions.get(key)) is not None:
-                charges = partition.flow.let_go(stamp_us, room)
-                charges += partition.flow.take_dying(room - len(charges))
+                charges = partition.flow.take_ended_parks(stamp_us, room)
+                charges += partition.flow.take_exhausted(room - len(charges))
                 for charged in charges:
                     self.charge(partition, charged, LET_GO, now)
                 room -= len(charges)
