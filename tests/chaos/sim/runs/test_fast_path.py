@@ -27,7 +27,7 @@ def test_quiet_handlers_take_the_fast_path(seed: int) -> None:
 
 
 def test_an_error_that_only_ends_a_stream_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(MemberSession, "hand", lambda *_: 1 / 0)
+    monkeypatch.setattr(MemberSession, "push", lambda *_: 1 / 0)
     assert "ZeroDivisionError" in str(run(quiet_plan(2)).violations)
 
 
