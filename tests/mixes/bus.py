@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
+from unittest.mock import patch
 
+from holdfast.client.publishing import commit
 from holdfast.cluster.names import replay_of
 from holdfast.testing import TestBus
 from tests.support.scheduler_kit import unpack
@@ -18,6 +22,8 @@ from .worker import id_of
 _STEP = 4.0
 #: Records starve if none of them moves for this many seconds.
 _PATIENCE = 600.0
+#: A commit waits for this many seconds before its next attempt.
+_COMMIT_PAUSE = 0.05
 
 
 class WatchedBus(TestBus):
@@ -39,6 +45,16 @@ class WatchedBus(TestBus):
         self._watch()
         while self._hand_over():
             pass
+
+    def virtual_commit_pauses(self):
+        """Make commits pause in virtual time, because a member may return only after a load in steps.
+
+        During a pause in real time, the virtual time would run on, and the commit would seem to hang.
+        """
+        timers = SimpleNamespace(
+            sleep=lambda _: self.clock.sleep(_COMMIT_PAUSE), get_running_loop=asyncio.get_running_loop
+        )
+        return patch.object(commit, "asyncio", timers)
 
     def when_ended(self, member, callback):
         """Call a function when a member has stopped or was killed, which would end its process."""

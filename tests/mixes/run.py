@@ -62,7 +62,8 @@ async def run(mix):
     # A runner's last wait for calls that ignore cancellation is in real time, on which no run may depend.
     with patch.object(runner, "_LAST_WAIT", 0), history.loads.counting():
         async with WatchedBus(client, history) as bus:
-            await _Scenes(client, bus, history, rng).play()
+            with bus.virtual_commit_pauses():
+                await _Scenes(client, bus, history, rng).play()
     return history
 
 
@@ -280,7 +281,8 @@ class _Scenes:
                 await self._finish_disturbed(kinds)
         has = self._mix.has
         can_fill = has("max_retrying") and has("ordering=key", "ordering=none") and not has("fair_by")
-        if can_fill and has("keeps=cancelling") and not self._history.violations:
+        is_set = "max_retrying" not in self._later
+        if can_fill and is_set and has("keeps=cancelling") and not self._history.violations:
             await self._cancel_at_max_retrying()
 
     async def _cancel_at_max_retrying(self):
