@@ -46,7 +46,7 @@ from holdfast.operations.saturation import is_leader_silent, of_saturation
 from holdfast.operations.shortening import shortened
 from holdfast.operations.sites import of_sites
 from holdfast.operations.stops import with_stops
-from holdfast.text.diagnoses import BEHIND_SECONDS, keeps_crashing, outage_in_words
+from holdfast.text.diagnoses import BEHIND_SECONDS, keeps_crashing, outage_in_words, waits_after_crash
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command
 from holdfast.text.sizes import counted
@@ -350,7 +350,8 @@ def _outage(found: GroupDiagnosis) -> Finding | None:
     is_paused = found.bottleneck == "resting" and found.paused_members and found.overdue_seconds != 0
     has_breaker = found.open_breakers and found.bottleneck not in ("none", "paused")
     if not (found.failing_share or is_paused or has_breaker):
-        return findings.of_suspects(found) if found.suspects else None
+        has_crashes = found.suspects or (found.stuck and waits_after_crash(found))
+        return findings.of_suspects(found) if has_crashes else None
     group, advice = found.group, "Check the handler and the services it calls."
     title = f"In group {group}, {outage_in_words(found)}"
     look, quotes = command("group retries", group), findings.quotes_of(found)

@@ -25,7 +25,13 @@ from holdfast.common.repartitioning import is_repartitioning
 from holdfast.conditions.failures import FAILING_FOR, Failures
 from holdfast.contexts.target import FileName
 from holdfast.operations import links
-from holdfast.text.diagnoses import BEHIND_SECONDS, keeps_crashing
+from holdfast.text.diagnoses import (
+    BACKOFF_IN_WORDS,
+    BEHIND_SECONDS,
+    backoff_advice,
+    keeps_crashing,
+    waits_after_crash,
+)
 from holdfast.text.plain_text import plain, preview, readable
 from holdfast.text.rounding import duration
 from holdfast.text.shell import command
@@ -241,10 +247,13 @@ def of_stall(found: GroupDiagnosis) -> Finding:
 
 
 def of_suspects(found: GroupDiagnosis) -> Finding:
-    """Return the finding about a group that checks records after crashes."""
+    """Return the finding about a group whose records are checked after crashes, or wait after them."""
     title = f"In group {found.group}, {found.suspects_in_words()}"
     advice = "The check ends by itself. Find out why the workers ended, such as a memory limit or a deploy."
-    if keeps_crashing(found):
+    if waits_after_crash(found):
+        title = f"In group {found.group}, {BACKOFF_IN_WORDS}"
+        advice = f"Look for the cause in the workers' logs. {backoff_advice(found.group)}"
+    elif keeps_crashing(found):
         advice = "Workers keep crashing. Look for the cause in their logs, and check their memory limit."
     retries = command("group retries", found.group)
     return Finding("suspects", "warn", title, advice, ("groups", found.group), retries)

@@ -15,8 +15,11 @@ from holdfast.text.stops import Stop, needs_look, stop_in_words
 
 #: A group is reported as behind when its oldest unsettled record is this many seconds old.
 BEHIND_SECONDS = 60
+#: A diagnosis has this error while records wait for their backoff after crashes. Clients compare the text.
+CRASH_ERROR = "a worker crashed or fell silent"
 #: A crash counts as recent for this long, because Kubernetes waits up to five minutes before a restart.
 _RECENT_CRASH_SECONDS = 360
+BACKOFF_IN_WORDS = f"{CRASH_ERROR}, so records wait for the retry policy's backoff"
 _NO_MORE_WORKERS = "more workers would not help"
 
 
@@ -103,6 +106,12 @@ class Explanation(NamedTuple):
 def explain(found: _Diagnosis, definition: _Definition | None = None) -> Explanation:
     """Explain the most urgent thing that a diagnosis shows, and each reason for which partitions stop."""
     severity, facts, advice = _of_group(found, definition)
+    if waits_after_crash(found):
+        is_named = keeps_crashing(found) or found.bottleneck == "no members"
+        crash = "" if is_named else _recent_crash(found)
+        facts = f"{facts} {_sentences(BACKOFF_IN_WORDS, crash)}"
+        advice = f"{advice} {backoff_advice(found.group)}".lstrip()
+        severity = "bad" if severity == "bad" else "warn"
     for stop in found.stops:
         words = stop_in_words(found.group, stop, has_tenants=bool(definition and definition.fair_by))
         facts, advice = f"{facts} {_sentences(words.facts)}", f"{advice} {words.advice}".lstrip()
@@ -142,7 +151,19 @@ def _of_group(found: _Diagnosis, definition: _Definition | None) -> Explanation:
 
 def keeps_crashing(found: _Diagnosis) -> bool:
     """Tell whether several workers have died with the same records, and the last one did so recently."""
-    return bool(found.suspects and _recent_crash(found)) and found.paused_at is None
+    # Workers that live while the suspects wait may already have the fix.
+    is_calm = found.paused_at is not None or (found.members and waits_after_crash(found))
+    return bool(found.suspects and _recent_crash(found)) and not is_calm
+
+
+def waits_after_crash(found: _Diagnosis) -> bool:
+    """Tell whether records wait for the retry policy's backoff, because a crash has cost them an attempt."""
+    return found.error == CRASH_ERROR
+
+
+def backoff_advice(group: str) -> str:
+    """Say how to end the backoff after crashes."""
+    return f"When the cause is fixed, end the wait with `{command('group retry', group, all=True)}`."
 
 
 def outage_in_words(found: _Diagnosis) -> str:
@@ -166,10 +187,11 @@ def suspects_in_words(found: _Diagnosis) -> str:
 def _of_crashes(found: _Diagnosis) -> Explanation | None:
     if not keeps_crashing(found):
         return None
+    checking = f"the brokers are checking {counted(found.suspects, 'record')} that may be the cause"
     facts = _sentences(
         "workers keep crashing",
         _recent_crash(found),
-        f"the brokers are checking {counted(found.suspects, 'record')} that may be the cause",
+        "" if waits_after_crash(found) else checking,
         _failures(found),
         _wait(found.lag) + ("" if found.members else ", and no worker runs now"),
     )
@@ -302,7 +324,8 @@ def _stuck(found: _Diagnosis) -> str:
 
 
 def _suspects(found: _Diagnosis) -> str:
-    return suspects_in_words(found) if found.suspects else ""
+    """Say that records are being checked, unless the check may stand still behind a backoff."""
+    return suspects_in_words(found) if found.suspects and not waits_after_crash(found) else ""
 
 
 def _retries(found: _Diagnosis) -> str:

@@ -15,6 +15,7 @@ from itertools import compress
 from operator import not_
 from typing import NamedTuple
 
+from holdfast.cluster.delivery.log.crash_backoff import has_crashed
 from holdfast.cluster.delivery.log.stuck_times import TELLING_ERROR, late_from, stuck_from
 from holdfast.cluster.state.retry_view import is_removed
 from holdfast.storage import retries
@@ -25,7 +26,7 @@ from holdfast.storage.retries import NEVER_US, RetryHead, RetryRow, State
 from holdfast.storage.retry_cache import Mark
 
 #: These bits make up a record's kind.
-_PARKED, _POSTPONED, _FOR_GOOD, _SUSPECT = 1, 2, 4, 8
+_PARKED, _POSTPONED, _FOR_GOOD, _SUSPECT, _CRASHED = 1, 2, 4, 8, 16
 _KIND_OF_STATE = {
     State.WAITING: 0,
     State.PARKED: _PARKED,
@@ -186,6 +187,10 @@ class FailedRecords:
         """Yield, ascending, the postponed records that ``get`` no longer calls waiting."""
         return compress(self.offsets, self._late_from.reached(now_us))
 
+    def crashed(self) -> Iterator[int]:
+        """Yield, ascending, the records whose last change was a crash that cost an attempt."""
+        return compress(self.offsets, map(_CRASHED.__and__, self._kinds))
+
     def by_age(self, stuck_at_us: int | None = None) -> list[tuple[int, int]]:
         """List the first failure and the offset of each record, or of each stuck one, the oldest first."""
         records = zip(self._first_failed.by_record, self.offsets, strict=True)
@@ -292,6 +297,7 @@ class FlowRetries(NamedTuple):
         if offset < self.state.rewrites.removed_below and is_removed(reader, (*self.key, offset), self.state):
             return None
         kind, stuck_us = _KIND_OF_STATE[row.state], stuck_from(row, has_limit=self.has_limit)
+        kind |= _CRASHED * has_crashed(row)
         if row.is_postponed:
             return offset, kind | _POSTPONED, row.first_failed_us, stuck_us, min(stuck_us, late_from(row))
         return offset, kind | _FOR_GOOD * (row.due_us == NEVER_US), row.first_failed_us, stuck_us, NEVER_US

@@ -98,7 +98,8 @@ class GroupDiagnosis:
         place: the topic, partition and offset of the cause. For "partitions", the most lagging partition.
         failing_share: the share of the latest calls that failed, if failures hold the group up; otherwise 0.
         error: the most common error of newly failing records, up to its first colon, if known. If none
-            dominates, several are listed, as in "KeyError or ValueError".
+            dominates, several are listed, as in "KeyError or ValueError". While records wait for their
+            backoff after crashes, it is "a worker crashed or fell silent".
         paused_members: the members that have paused delivery, for example because their breaker is open.
         open_breakers: the paused members that report an open breaker.
         suspects: the records under suspicion, because two or more workers crashed while holding them.

@@ -11,6 +11,7 @@ from holdfast.rpc.access.rules import on_group
 from holdfast.rpc.runtime.service import Service, call
 from holdfast.rpc.services.groups.surveys import report_on
 from holdfast.storage.port import Reader
+from holdfast.text.diagnoses import CRASH_ERROR
 from holdfast.v1 import groups_pb2
 
 
@@ -56,11 +57,12 @@ class GroupDiagnosisService(Service):
         found.retention_used.update(
             {it.topic: it.share for it in self._node.retention_risks if (it.kind, it.name) == ("group", name)}
         )
-        if group is not None and (found.HasField("name") or found.error):
+        may_quote = found.error not in ("", CRASH_ERROR)
+        if group is not None and (found.HasField("name") or may_quote):
             # Hide the name and the error from a caller that may not read these topics. The name is a record's
             # key or header, and the error may quote a record.
             topics = {partition.flow.topic for partition in group.state.partitions}
             if not all(self._policy.shows(Need("consume", "topic", topic)) for topic in topics):
                 found.ClearField("name")
-                found.ClearField("error")
+                found.error = "" if may_quote else found.error
         return found

@@ -153,6 +153,21 @@ async def test_the_error_of_a_diagnosis_needs_consume_on_the_topic(tmp_path):
             assert "alice" not in repr(await watcher.diagnose_group("billing"))
 
 
+async def test_a_diagnosis_names_a_crash_without_consume_on_the_topic(tmp_path):
+    async with secured(tmp_path) as cluster:
+        await cluster.topics("pay")
+        await cluster.admin.publish("pay", b"card")
+        retry = holdfast.Retry(initial=600, maximum=600)
+        await cluster.admin.create_group("billing", holdfast.GroupDefinition(topics=["pay"], retry=retry))
+        watcher = await cluster.as_("watcher", "consume group:billing")
+        crashing = cluster.admin.join("billing")
+        await anext(aiter(crashing))
+        await crashing.link.stop()
+        await eventually(lambda: cluster.admin.retries("billing"))
+        async with cluster.admin.join("billing"):
+            await eventually(lambda: watcher.diagnose_group("billing"), lambda it: it.members and it.error)
+
+
 @pytest.mark.parametrize("call", ["Subscribe", "Receive"])
 async def test_a_member_gets_no_record_of_a_topic_that_its_group_gains(tmp_path, monkeypatch, call):
     # The periodic check of open calls must not be what stops the member.
