@@ -206,7 +206,9 @@ def _of_failures(found: _Diagnosis) -> Explanation | None:
         return Explanation("bad", facts, advice)
     if found.stalled_members:
         severity: Literal["bad", "warn"] = "bad" if len(found.stalled_members) >= found.members else "warn"
-        facts = _sentences(stall_in_words(found), _suspects(found))
+        place = found.place if found.bottleneck == "record" else None
+        waits = f"{_wait(found.waiting)}, including {format_place(*place)}" if place and found.waiting else ""
+        facts = _sentences(stall_in_words(found), waits, _suspects(found))
         return Explanation(severity, facts, "Restart a worker whose call hangs.")
     return None
 

@@ -53,6 +53,31 @@ def test_doctor_advises_a_restart_of_the_hanging_worker(shop):
     assert "Restart" in said
 
 
+@pytest.mark.parametrize(
+    ("ordering", "slots", "records"), [("partition", 1, 5), ("key", 2, 5), ("none", 1, 1), ("none", 2, 5)]
+)
+def test_a_worker_that_pauses_for_hanging_calls_is_named_and_does_not_rest(advice, ordering, slots, records):
+    test, clock = advice.test, advice.test.clock
+    advice.topics("t", partitions=1)
+    endless = Retry(attempts=0, initial=1, maximum=1)
+    advice.bus.create_group("g", GroupDefinition(topics="t", ordering=ordering, max_lease=3, retry=endless))
+    advice.publish("t", records)
+
+    @test.subscriber("t", group="g", ordering=ordering, concurrency=slots)
+    async def hang(_: dict):
+        await clock.sleep(9_999)
+
+    for change in (lambda: None, lambda: advice.run("group retry g --all"), test.restart_broker):
+        change()
+        test.advance(10)
+        (member,) = advice.bus.group("g").members
+        found = advice.bus.diagnose_group("g")
+        assert (found.bottleneck, found.place, found.paused_members) == ("record", ("t", 0, 0), 0)
+        assert found.in_words().startswith(f"Worker {member.name} has exceeded max_lease")
+        assert found.in_words().endswith("including t[0]@0. Restart a worker whose call hangs.")
+        assert "Restart a worker" in advice.run("doctor", status=3).out
+
+
 @pytest.mark.parametrize(("timeout", "dead"), [(None, 4), (2, 1)])
 def test_only_a_timeout_spares_the_healthy_records_of_a_hanging_batch(shop, timeout, dead):
     clock = shop.test.clock

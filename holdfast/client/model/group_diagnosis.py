@@ -101,6 +101,7 @@ class GroupDiagnosis:
             dominates, several are listed, as in "KeyError or ValueError". While records wait for their
             backoff after crashes, it is "a worker crashed or fell silent".
         paused_members: the members that have paused delivery, for example because their breaker is open.
+            A worker that pauses because its calls hang is among ``stalled_members`` instead.
         open_breakers: the paused members that report an open breaker.
         suspects: the records under suspicion, because two or more workers crashed while holding them.
         stuck: the records that need a person.

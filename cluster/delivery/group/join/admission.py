@@ -27,7 +27,7 @@ from holdfast.text.places import format_place
 _LOST = "the worker died or lost its connection"
 _EXPIRED = "the worker was silent for {} ms"
 _JOIN_AGAIN = "join again, and name the records that you are processing"
-_TOO_LONG = "the worker held this record for more than {} ms"
+_TOO_LONG = blame.OVERRUN + " {} ms"
 #: One welcome searches at most this many index rows for removed records.
 _MAX_ROWS = 4_096
 

@@ -37,6 +37,8 @@ Suspects: TypeAlias = Mapping[PartitionKey, Collection[int]]
 #: Each loss divides a suspect's width by this factor. A larger factor would find the faulty record in fewer
 #: crashes, but suspects can take up to ``FACTOR`` times as long to handle as other records.
 FACTOR = 4
+#: The error of a record that has exceeded ``max_lease`` begins with these words, which the diagnosis reads.
+OVERRUN = "the worker held this record for more than"
 
 
 class Blame(NamedTuple):
