@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import math
 from collections import Counter, defaultdict
-from itertools import pairwise
+from itertools import dropwhile, islice, pairwise
 from typing import NamedTuple
 
 from holdfast import ReplayInfo
+from holdfast.client.handlers.scheduling.core import CANCEL_GRACE
 from holdfast.cluster.delivery.settings import DeliverySettings
 
 from .history import UNFIT, Item
@@ -175,8 +176,8 @@ def _blame(history, ending):
         return
     charged = {(it.item, it.is_replayed) for it in history.handlings if it.attempt > 1}
     charged |= {(it, it.kind == "fails_in_replay") for it in ending.letters if it.is_wanted}
-    # A batch that is abandoned cannot be halved, so all its records fail.
-    abandoned = {it.item for it in history.handlings if it.awaited_until < it.ended}
+    # A batch that is abandoned cannot be halved, so all its records fail. That also ends a stopping worker.
+    abandoned = {it.item for it in history.handlings if it.ignored_at + CANCEL_GRACE < it.ended + _MOMENT}
     for item, is_replayed in sorted(charged, key=lambda it: it[0].id):
         is_at_fault = item.kind == "flaky" or item.is_bad(is_replayed=is_replayed)
         history.require(is_at_fault or item in abandoned, f"blame: {item} lost an attempt")
@@ -281,7 +282,9 @@ def _was_recalled(history, delivery):
     def is_same(it):
         return it.item is delivery.item and it.is_replayed == delivery.is_replayed
 
-    again = next((it for it in history.deliveries if is_same(it) and it.at > delivery.at), None)
+    # A record can be sent, recalled and sent again in one instant, so the order decides and not the time.
+    later = dropwhile(lambda it: it is not delivery, filter(is_same, history.deliveries))
+    again = next(islice(later, 1, None), None)
     until = again.at if again else math.inf
     calls = [it for it in history.handlings if is_same(it) and delivery.at <= it.began < until]
     # A record of a failed batch waits for its half, without a charge.
