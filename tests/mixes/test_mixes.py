@@ -134,6 +134,10 @@ FOUND = {
     "on_replay=run workers=3 start_replay keeps=pausing",
     "a replay is loaded before its group": "1263445160030 ordering=none max_lease=30 on_replay=function "
     "workers=2 leader_dies=before tiny_steps start_replay pause_group parked",
+    "a hanging call uses up a rest": "8185171710029 semantics=exactly_once ordering=partition batch=4 "
+    "max_wait=2 timeout on_replay=function kills ignores_cancel=fails_in_replay start_replay",
+    "each new worker hangs in a replayed retry": "1 ordering=key batch=4 max_wait=2 timeout "
+    "on_replay=function kills ignores_cancel=fails_in_replay start_replay",
     "a new filter resets a replay's rate": "1 replay.rate=0.125 recall=filter",
     "a rate hides a free slot": "16 ordering=key concurrency=1 prefetch=120 max_lease=30 fair_by=key "
     "rate_limit=15/m hangs ignores_cancel=hangs",
@@ -211,7 +215,7 @@ async def test_pairs_of_choices_keep_the_promises(share, most_rounds):
             lambda self, in_flight, credits: credits,
             "1 ordering=key fails_slowly retry=endless",
         ),
-        (SuspectTurns, "rests", lambda self, now: False, "1 retry=endless kills"),
+        (SuspectTurns, "rests", lambda self, now, resumes: False, "1 retry=endless kills"),
     ],
     ids=["retries", "suspects"],
 )

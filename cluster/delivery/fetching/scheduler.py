@@ -106,7 +106,7 @@ def _choose(
     failing = [flow for flow in flows if flow.may_send_retries]
     if holder.suspect_turns.is_new:
         _rest_after_crashes(group, holder, failing, now, stamp_us)
-    rests = holder.suspect_turns.rests(now)
+    rests = holder.suspect_turns.rests(now, resumes=holder.share.has_paused)
     suspected = selection.with_suspects(failing)
     alone = search.alone(suspected, holder, stamp_us, int(rests)) if suspected else []
     if search.stands_aside(holder, alone):
@@ -139,7 +139,10 @@ def _rest_after_crashes(
     seconds = holder.suspect_turns.rest_after_crashes(rows, stamp_us, now)
     # This debt holds back ordinary retries for the first half of the rest, because one slow retry could
     # otherwise use up the whole rest.
-    holder.share.debt += seconds * holder.share.calls / 4
+    # So could a retry on the member's other stream, whose calls use the same slots.
+    beside = 0.0 if holder.beside is None else holder.beside.suspect_turns.rest_left(now)
+    share = holder.share
+    share.debt = max(share.debt + seconds * share.calls / 4, beside * share.calls / 4)
     # A partition's owner repeats this check until it has had a rest, because it may later take over a
     # partition with a suspect, together with healthy partitions.
     holder.suspect_turns.is_new = is_owner and not seconds

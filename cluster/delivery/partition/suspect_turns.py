@@ -45,16 +45,25 @@ class SuspectTurns:
         if not downtimes:
             return 0.0
         self._rest(min(downtimes), now)
-        return self._until - now
+        return self.rest_left(now)
+
+    def rest_left(self, now: float) -> float:
+        """Return for how many more seconds other records have priority."""
+        return max(self._until - now, 0.0)
 
     def _rest(self, seconds: float, now: float) -> None:
         """Give other records priority for as many seconds as suspects have taken, within the bounds."""
         self._until, self._spent = now + min(max(seconds, _MIN_REST), _MAX_REST), 0.0
 
-    def rests(self, now: float) -> bool:
-        """Tell whether other records have priority over suspects now. The member must hold no suspect."""
+    def rests(self, now: float, *, resumes: bool = False) -> bool:
+        """Tell whether other records have priority over suspects now. The member must hold no suspect.
+
+        Args:
+            resumes: the member has got no record since it paused. A hanging call may then have used up a
+                whole rest, while the records that should go first were given back.
+        """
         if self.began is not None:
             self._spent, self.began = self._spent + now - self.began, None
             if self._spent >= _MIN_REST:
                 self._rest(self._spent, now)
-        return now < self._until
+        return now < self._until or (resumes and self._until > 0)
