@@ -567,3 +567,12 @@ async def test_a_new_limit_charges_no_replayed_record_that_waits_behind_live_one
     await test.advance(200)
     assert (await client.replay_info("r")).state == "done"
     assert set(attempts) == {1}
+
+
+async def test_a_worker_that_fails_a_call_as_it_resumes_keeps_its_prefetch(start, client, test):
+    """A surplus record would wait where the worker cannot give it back, and lose an attempt there."""
+    options = {"ordering": "none", "concurrency": 1, "prefetch": 1}
+    await start(lambda record: 1.5 * LONGEST if record.offset == 0 else 5, attempts=0, **options)
+    await client.publish_many("t", [b"fails", *[b"healthy"] * 9])
+    await test.advance(1.5 * LONGEST + 1)
+    assert await client.records_in_flight("g") == 1

@@ -53,7 +53,8 @@ class Credits:
 
     def grant(self, records: InFlightRecords) -> int:
         """Return how many more records the broker may send, and count them as granted."""
-        if self.paused or self.closing:
+        # Credits that went before a resume would be granted twice, because only the client forgets them then.
+        if self.paused or self.paused_there or self.closing:
             return 0
         room = self.max_in_flight - records.open
         if self.limit is not None:
