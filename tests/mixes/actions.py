@@ -99,6 +99,8 @@ class Operator:
         self._history.limits.append((self._bus.clock.time(), name, size_of(limit)))
 
     async def change(self, **changes):
+        if changes.get("max_lease"):
+            self._note("max_lease")  # A new limit recalls the records of a replay.
         await self._client.put_group(GROUP, replace((await self._client.group(GROUP)).definition, **changes))
 
     # -- named replays ------------------------------------------------------

@@ -290,6 +290,7 @@ def _was_recalled(history, delivery):
     # A record of a failed batch waits for its half, without a charge.
     waits = all(it.outcome != "ok" and history.mix.has("batch") for it in calls)
     recalls = [*history.times_of("short_pause"), *(it.at for it in history.stops)]
+    recalls += history.times_of("max_lease") if delivery.is_replayed else []
     is_uncharged = again is None or again.attempts == delivery.attempts
     return waits and is_uncharged and any(delivery.at <= at <= until + _MOMENT for at in recalls)
 
