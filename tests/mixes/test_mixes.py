@@ -138,6 +138,11 @@ FOUND = {
     "max_wait=2 timeout on_replay=function kills ignores_cancel=fails_in_replay start_replay",
     "each new worker hangs in a replayed retry": "1 ordering=key batch=4 max_wait=2 timeout "
     "on_replay=function kills ignores_cancel=fails_in_replay start_replay",
+    "a replay wins the slot of each late call": "2826686620081 ordering=none concurrency=4 payload "
+    "on_unknown_type=reject dead_letter timeout classify around max_lease=30 fair_by=key tenant_rate=10/m "
+    "tenant_concurrency=2 on_replay=function replay.start=time fails_in_replay rejected parked postponed "
+    "fatal_error undecodable ignores_cancel=fails_in_replay set_later tiny_steps start_replay "
+    "restore_parked=retry discard_dead_letters",
     "a new filter resets a replay's rate": "1 replay.rate=0.125 recall=filter",
     "a rate hides a free slot": "16 ordering=key concurrency=1 prefetch=120 max_lease=30 fair_by=key "
     "rate_limit=15/m hangs ignores_cancel=hangs",

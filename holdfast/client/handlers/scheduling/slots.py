@@ -10,8 +10,9 @@ from holdfast.common.worker_states import WorkerState, WorkerStatus
 
 #: Abandoned calls may be merely slow, so they count as hung only when they have held all slots for this long.
 HUNG_SECONDS = 10.0
-#: When blocked slots become free, a replay stays paused for this many seconds, so that the live records
-#: return first. Otherwise a replayed call could win each race for the slot, hang again, and starve them.
+#: A worker gives its records back while its slots are blocked, and when a call ends after ``max_lease``. A
+#: replay then pauses for this many seconds, so that the live records return first. Otherwise a replayed call
+#: could win each race for the free slot, hang again, and starve them.
 HEAD_START = 1.0
 
 _ABANDONED, _COMMITTING = CallState.ABANDONED, CallState.COMMITTING
@@ -96,10 +97,10 @@ class Slots:
         """Forget a call that has ended, and free its slot if it still held one."""
         del self.calls[call]
         self.taken -= held_slot
-        if call.state is _ABANDONED:
-            if self.are_blocked:
-                self.head_start_until = now + HEAD_START
-            self.abandoned -= 1
+        is_abandoned = call.state is _ABANDONED
+        if call.has_overrun or (is_abandoned and self.are_blocked):
+            self.head_start_until = now + HEAD_START
+        self.abandoned -= is_abandoned
 
     def tick(self, now: float) -> None:
         """End the live records' head start if its time is over."""
