@@ -143,6 +143,11 @@ FOUND = {
     "tenant_concurrency=2 on_replay=function replay.start=time fails_in_replay rejected parked postponed "
     "fatal_error undecodable ignores_cancel=fails_in_replay set_later tiny_steps start_replay "
     "restore_parked=retry discard_dead_letters",
+    "a returned retry loses its topic's turn": "2826686620047 patterns start=latest ordering=none "
+    "prefetch=least decode retry=endless dead_letter timeout around on_replay=function replay.start=time "
+    "replay.time_basis=append keyless fails_slowly fails_in_replay parked undecodable "
+    "ignores_cancel=fails_in_replay leader_dies=before start_replay seek_group=append_time retry_record "
+    "dead_letter_record resolve_records recall=rate keeps=erasing",
     "a new filter resets a replay's rate": "1 replay.rate=0.125 recall=filter",
     "a rate hides a free slot": "16 ordering=key concurrency=1 prefetch=120 max_lease=30 fair_by=key "
     "rate_limit=15/m hangs ignores_cancel=hangs",

@@ -38,6 +38,14 @@ class RetryTurns:
             flows.insert(0, oldest)
         return flows
 
+    def give_back(self, flow: Flow, offset: int) -> None:
+        """Count a retry as overtaken, because its member has released it without a call.
+
+        Otherwise a topic whose turn always comes before a hanging call would never get a retry begun.
+        """
+        if offset in flow.retrying:
+            self._overtaken.add((flow.key, flow.due_us(offset)))
+
     def note(self, served: Mapping[Flow, Sequence[Pick]], dues: Mapping[Flow, int]) -> None:
         """End the turns of flows, given the retries that they have leased, in the order of their turns."""
         if not served:

@@ -27,6 +27,8 @@ class RetryShare:
     is_handler: bool = False
     #: The member has got no record since it paused.
     has_paused: bool = False
+    #: A circuit breaker may have caused the member's last pause.
+    may_have_breaker: bool = True
     #: The last fetch left records for other members: due retries, suspects, or those of a lost member.
     has_left_some: bool = False
     #: The number of records that the member has been sent.
@@ -61,9 +63,10 @@ class RetryShare:
     def asks_for_trial(self, credits: int) -> bool:
         """Tell whether the member's circuit breaker is half-open: it has paused, and then granted one credit.
 
-        One credit that is left over from a delivery asks for no trial.
+        One credit that is left over from a delivery asks for no trial. Nor does the only credit of a handler
+        that has paused for another reason.
         """
-        return self.has_paused and credits == 1
+        return self.has_paused and self.may_have_breaker and credits == 1
 
     def owed(self, in_flight: int, credits: int) -> int:
         """Return how many retries go before first attempts now."""
