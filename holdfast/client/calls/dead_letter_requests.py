@@ -123,8 +123,7 @@ class RedriveResult:
         done: nothing is left to do.
         sample: in a dry run, the first dead letters that would be redriven, without keys and values.
         warning: set if the records reach an ordered group out of order, or if some were redriven before.
-        until: the call covers the dead letters before this time. Put it into the filter of the call that
-            follows a dry run, to leave out newer ones. It is None with brokers up to release 1.3.
+        until_us: ``until`` in microseconds since 1970. It is None with brokers up to release 1.3.
         unexamined: the call has yet to examine at most this many dead letters. It is None with those brokers.
     """
 
@@ -135,8 +134,17 @@ class RedriveResult:
     done: bool
     sample: tuple[DeadLetter, ...] = ()
     warning: str = ""
-    until: datetime | None = field(default=None, compare=False)
+    # The time is a number, because programs pass these results through `asdict` to `json.dumps`.
+    until_us: int | None = field(default=None, compare=False)
     unexamined: int | None = field(default=None, compare=False)
+
+    @property
+    def until(self) -> datetime | None:
+        """Return the time before which the call covers the dead letters, or None if it is unknown.
+
+        Put it into the filter of the call that follows a dry run, to leave out newer dead letters.
+        """
+        return None if self.until_us is None else moment(self.until_us)
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,8 +155,16 @@ class DiscardResult:
     discarded: int
     done: bool
     sample: tuple[DeadLetter, ...] = ()
-    until: datetime | None = field(default=None, compare=False)
+    until_us: int | None = field(default=None, compare=False)
     unexamined: int | None = field(default=None, compare=False)
+
+    @property
+    def until(self) -> datetime | None:
+        """Return the time before which the call covers the dead letters, or None if it is unknown.
+
+        Put it into the filter of the call that follows a dry run, to leave out newer dead letters.
+        """
+        return None if self.until_us is None else moment(self.until_us)
 
 
 async def letters(
@@ -334,9 +350,9 @@ def _redriven(progress: groups_pb2.RedriveProgress) -> RedriveResult:
 
 def _scanned(
     progress: groups_pb2.RedriveProgress | groups_pb2.DiscardProgress,
-) -> tuple[datetime | None, int | None]:
+) -> tuple[int | None, int | None]:
     scan = progress.scan
-    return (moment(scan.until_us), scan.unexamined) if progress.HasField("scan") else (None, None)
+    return (scan.until_us, scan.unexamined) if progress.HasField("scan") else (None, None)
 
 
 def _positive(name: str, value: int | None) -> int:
