@@ -17,6 +17,7 @@ from holdfast.client.model.times import Time, moment, moment_us
 from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.failures import from_result, is_uncertain
 from holdfast.common.argument_copies import snapshot
+from holdfast.common.pickles import loads_older_pickles
 from holdfast.errors import ClosedError, HoldfastError, InvalidArgumentError, UnavailableError
 from holdfast.records import Headers
 from holdfast.v1 import groups_pb2
@@ -111,6 +112,7 @@ class DeadLetterFilter:
 EVERY = DeadLetterFilter()
 
 
+@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class RedriveResult:
     """Says what a redrive has done so far, or what it would do.
@@ -147,6 +149,7 @@ class RedriveResult:
         return None if self.until_us is None else moment(self.until_us)
 
 
+@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class DiscardResult:
     """Says what a discard has done so far, or what it would do. The fields are as in ``RedriveResult``."""
