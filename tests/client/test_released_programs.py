@@ -44,3 +44,20 @@ def test_results_that_were_pickled_by_release_1_3_get_the_defaults_of_new_fields
     assert (discarded.discarded, discarded.until, discarded.unexamined) == (3, None, None)
     assert (diagnosis.lag, diagnosis.stops) == (4, ())
     assert pickle.loads(pickle.dumps(replace(discarded, unexamined=5))).unexamined == 5
+
+
+def test_a_wrapper_with_the_released_parameters_serves_the_blocking_client(monkeypatch):
+    async def restore_parked(self, group, places=None, *, discard=False, replay=None, timeout=None):
+        return 7
+
+    async def resolve_records(self, group, records, action, *, replay=None, timeout=None):
+        return []
+
+    bus, progress = holdfast.connect_sync(lazy=True), []
+    with TestBus(bus):
+        bus.resolve_records("billing", [], "retry", on_progress=lambda *now: progress.append(now))
+        assert progress == [(0, 0)]
+        monkeypatch.setattr(holdfast.Client, "restore_parked", restore_parked)
+        monkeypatch.setattr(holdfast.Client, "resolve_records", resolve_records)
+        assert bus.restore_parked("billing") == 7
+        assert bus.resolve_records("billing", [], "retry") == []
