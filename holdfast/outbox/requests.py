@@ -8,10 +8,10 @@ in one log entry, or none of them.
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import Any, Protocol
+from types import MethodType
+from typing import Any, Protocol, cast
 
 from holdfast.client.client import OWN_PUBLISH, Client
 from holdfast.client.model.inputs import Key
@@ -92,9 +92,10 @@ class Sender:
         An overridden or patched ``publish`` cannot, because it may rename the topic or send a record later.
         """
         bus = self._bus
-        # The lookup is static, because an instrumentation's proxy passes the original's attributes on.
-        if isinstance(bus, Client) and inspect.getattr_static(bus, "publish") is OWN_PUBLISH:
-            return bus
+        publish: object = bus.publish
+        # An instrumentation's proxy of the method passes `__func__` and `__class__` on, but has its own type.
+        if isinstance(bus, Client) and type(publish) is MethodType and publish.__func__ is OWN_PUBLISH:
+            return cast("Client", publish.__self__)  # A patch may lead to another client.
         return None
 
     def _try_publish(self, row: Row) -> asyncio.Future[Ack]:

@@ -5,11 +5,13 @@ import inspect
 import random
 import runpy
 import sqlite3
+import weakref
 from contextlib import asynccontextmanager, closing
 from functools import partial
 
 import psycopg
 import pytest
+from django.utils.functional import SimpleLazyObject
 
 from holdfast import Client, connect
 from holdfast.chaos import postgres
@@ -134,6 +136,41 @@ async def test_the_rows_of_one_key_share_their_requests(shop, requests):
     await shop.relay()
     assert requests == [250, 250, 101]
     assert shop.log(b"k") == list(range(600))
+
+
+@pytest.mark.parametrize("make_proxy", [weakref.proxy, lambda bus: SimpleLazyObject(lambda: bus)])
+async def test_a_proxy_of_the_client_keeps_requests_whole(shop, requests, make_proxy):
+    client = shop.bus
+    shop.bus = make_proxy(client)
+    shop.put((b"k", 1), (b"k", 2), (b"k", 3))
+    await shop.relay()
+    assert (requests, shop.log(b"k")) == ([3], [1, 2, 3])
+
+
+async def test_a_patch_that_leads_to_another_client_gets_the_requests(shop, monkeypatch):
+    unopened = connect()
+    monkeypatch.setattr(unopened, "publish", shop.bus.publish)
+    assert Sender(unopened, strict_order=True)._client is shop.bus
+
+
+async def test_an_instrumented_publish_gets_each_row(shop, requests, monkeypatch):
+    publish = shop.bus.publish
+
+    class Instrumented:
+        """Passes for the method that it wraps, as a proxy of wrapt does."""
+
+        __class__ = type(publish)
+
+        def __getattr__(self, name):
+            return getattr(publish, name)
+
+        def __call__(self, *given, **named):
+            return publish(*given, **named)
+
+    monkeypatch.setattr(shop.bus, "publish", Instrumented())
+    shop.put((b"k", 1), (b"k", 2))
+    await shop.relay()
+    assert requests == [1, 1]
 
 
 async def test_the_halves_of_a_refused_request_take_turns(shop, requests):
