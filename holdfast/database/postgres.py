@@ -76,7 +76,8 @@ def close_and_return(connection: Any) -> None:
     returned, because the program may still use it, or return it a second time.
     """
     pool: Any = getattr(connection, "_pool", None)
-    if not hasattr(pool, "putconn"):
+    # Other pools copy the name `putconn`, and a program's wrapper may keep such a pool in its own `_pool`.
+    if not (hasattr(pool, "putconn") and hasattr(pool, "get_stats")):
         connection.close()
         return
     # The count includes the returns of other threads, so nothing but `close` may run between its readings.

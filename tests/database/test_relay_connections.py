@@ -120,6 +120,20 @@ async def test_a_pool_gets_each_connection_back_once(postgres, lend, options, is
         assert pool.putconn.call_count == 1
 
 
+@pytest.mark.parametrize("is_chosen", [True, False])
+async def test_a_connection_of_another_kind_of_pool_is_closed(postgres, is_chosen):
+    with psycopg.connect(postgres.dsn) as connection:
+        pool = Mock(["getconn", "putconn"], **{"getconn.return_value": connection})
+        lent = Returning(pool)
+        lent._pool = pool
+        connecting = Connector(PostgresOutbox(), lambda: lent, None)
+        link = await connecting.open()
+        link.is_chosen = is_chosen
+        await connecting.discard(link)
+        await connecting.close()
+        pool.putconn.assert_called_once_with(connection)
+
+
 async def test_another_threads_lost_connection_costs_the_pool_no_place(postgres):
     class Slow(Forwarding):
         def rollback(self):
