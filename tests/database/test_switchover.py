@@ -4,6 +4,7 @@ import re
 import subprocess
 import sys
 from contextlib import ExitStack
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -221,6 +222,22 @@ async def test_an_idle_relay_leaves_a_former_primary_that_gets_no_more_rows(
         await fence(fenced)
         await relayed(site)
     assert "the server is read-only" in caplog.text
+
+
+@with_psycopg
+async def test_a_relay_stays_behind_a_proxy_that_sends_reads_to_a_replica(make_site, servers):
+    class Balanced(psycopg.Cursor):
+        """Routes as Pgpool-II does, which keeps writes, locks and the system's catalogs on the primary."""
+
+        def execute(self, query, *rest, **options):
+            is_read = query.lstrip().startswith("SELECT") and "pg_" not in query
+            return (replica.execute if is_read else super().execute)(query, *rest, **options)
+
+    site = await make_site()
+    connect = partial(psycopg.connect, servers.primary.dsn, cursor_factory=Balanced)
+    with psycopg.connect(servers.former.dsn, autocommit=True) as replica:
+        async with Relay(Accepting(), PostgresOutbox(), connect, poll=0.001)._running(Mock()):
+            await relayed(site)
 
 
 @pytest.mark.parametrize("driver", POSTGRES_DRIVERS)
