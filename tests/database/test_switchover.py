@@ -265,3 +265,23 @@ def test_djangos_worker_leaves_the_former_primary(servers, address, kind):
     subprocess.run(
         [sys.executable, "-m", "tests.database.django_switchover", *arguments], check=True, timeout=100
     )
+
+
+DJANGO_CALL = """
+from django.conf import settings
+from django.db import connection
+from holdfast.integrations.django.project import fresh_connections
+
+settings.configure(DATABASES={{"default": {{"ENGINE": "django.db.backends.postgresql"}}, **{others}}})
+with fresh_connections():
+    {statement}
+"""
+
+
+def call_in_django(statement, **others):
+    program = DJANGO_CALL.format(statement=statement, others=others)
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=100)
+
+
+def test_djangos_worker_needs_no_driver_for_a_database_that_it_does_not_use():
+    call_in_django("assert connection.execute_wrappers", legacy={"ENGINE": "not_installed"})

@@ -5,9 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
 from typing import Any
 
+from django.core.exceptions import ImproperlyConfigured
 from django.db import Error, connections
+from django.db.utils import load_backend
 
 from holdfast.database.errors import is_read_only_error
 from holdfast.integrations.switchovers import Generations
@@ -22,11 +25,22 @@ _GENERATION = "_holdfast_generation"
 def leaving_read_only_servers() -> Iterator[None]:
     """Replace the connections of all threads if a server refuses the writes of a block."""
     with ExitStack() as stack:
-        for connection in connections.all():
+        aliases = [alias for alias, given in connections.settings.items() if _has_driver(given["ENGINE"])]
+        for connection in (connections[alias] for alias in aliases):
             # A test may call a handler inside the test's own transaction, which must stay open.
             if connection.vendor == "postgresql" and not connection.in_atomic_block:
                 stack.enter_context(_watching(connection))
         yield
+
+
+@cache
+def _has_driver(engine: str) -> bool:
+    """Tell whether Django can load a backend. A worker may lack the driver of an unused database."""
+    try:
+        load_backend(engine)
+    except (ImproperlyConfigured, ImportError):
+        return False  # Django raises the same error in a handler that uses this database.
+    return True
 
 
 @contextmanager
