@@ -285,3 +285,7 @@ def call_in_django(statement, **others):
 
 def test_djangos_worker_needs_no_driver_for_a_database_that_it_does_not_use():
     call_in_django("assert connection.execute_wrappers", legacy={"ENGINE": "not_installed"})
+
+
+def test_a_handler_may_remove_all_of_djangos_execute_wrappers():
+    call_in_django("connection.execute_wrappers.clear()")

@@ -68,7 +68,8 @@ def _watching(connection: Any) -> Iterator[None]:
     try:
         yield
     finally:
-        connection.execute_wrappers.remove(note_refusal)
+        if note_refusal in connection.execute_wrappers:  # The program may have cleared or replaced the list.
+            connection.execute_wrappers.remove(note_refusal)
         # If the server is gone by now, Django replaces the connection itself.
         with suppress(Error):
             if was_refused and generations.advance_if_read_only(connection):
