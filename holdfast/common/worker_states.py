@@ -16,7 +16,7 @@ class WorkerState(Enum):
     """
 
     WORKING = True, True, "Calls begin as records arrive. The worker may be idle, busy or paused."
-    RESTING = True, True, "A breaker is open, or a record that may have killed workers runs alone."
+    RESTING = True, True, "A breaker is open, a suspect runs alone, or all calls have exceeded `max_lease`."
     STARTING = True, False, "The client or the lifespan is opening."
     WAITING = True, False, "A handler waits for the brokers, its group, `on_assigned` or timed-out calls."
     STOPPING = True, False, "The worker was told to stop, or `run()` has ended."

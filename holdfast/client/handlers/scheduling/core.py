@@ -259,6 +259,8 @@ class RunnerCore:
             return WorkerStatus(WorkerState.RESTING, "its breaker is open")
         if self.is_held:
             return WorkerStatus(WorkerState.RESTING, "a record that may have killed workers runs alone")
+        if self._is_overdue:
+            return WorkerStatus(WorkerState.RESTING, "all its calls have exceeded max_lease")
         return WorkerStatus(WorkerState.WORKING)
 
     # -- events -----------------------------------------------------------------------
