@@ -26,7 +26,9 @@ def test_a_transfer_does_not_end_when_another_broker_wins(monkeypatch):
             wanted, rival = (node.node_id for node in stage.sim.followers())
             engine = stage.sim.leader().engine
             hand_over = engine.hand_over
-            monkeypatch.setattr(engine, "hand_over", lambda _, timeout: hand_over(rival, timeout))
+            monkeypatch.setattr(
+                engine, "hand_over", lambda _, timeout, **how: hand_over(rival, timeout, **how)
+            )
             assert await bus.transfer_leadership(wanted) == wanted == stage.sim.leader().node_id
             assert await bus.transfer_leadership() == stage.sim.leader().node_id != wanted
 
