@@ -201,7 +201,10 @@ def test_the_records_of_a_killed_worker_come_again(world):
     first, second = world.calls
     # Only silence shows that a caller of Receive is dead.
     wait = ACK_TIMEOUT if world.way in ("receive", "http") else 1.5
-    assert second.at - first.at == pytest.approx(wait, abs=0.5)
+    # These ways hold only this record, so the first crash costs an attempt, and the record waits for 1 s.
+    is_charged = world.way in ("join", "receive", "http")
+    assert second.attempt == 1 + is_charged
+    assert second.at - first.at == pytest.approx(wait + is_charged, abs=0.5)
 
 
 @pytest.mark.parametrize("way", ["handler", "join", "receive", "http", "django"])

@@ -265,6 +265,7 @@ def test_an_unstored_lease_outlasts_a_planned_change_of_leader(scene, ordering, 
 )
 def test_an_extension_means_the_same_around_a_planned_change_of_leader(scene, when, by, longest, lasts):
     definition = {"topics": ["t"], "ack_timeout_ms": 5_000, "max_lease_ms": longest * 1000}
+    definition["retry"] = {"initial_ms": 1}  # The record's return must show when its lease has ended.
     extensions = [{"token": scene.receive(1, definition=definition)[0].token, "by_ms": by * 1000}]
     assert scene.settle(extensions=extensions if when == "before" else []) == []
     scene.do(lambda bus: bus.transfer_leadership())
