@@ -157,7 +157,12 @@ class _Scenes:
             rewound = max(self._history.rewinds, default=math.inf)
             return len({it.item for it in self._history.successes(is_replayed=False) if it.began >= rewound})
 
-        left = await self._bus.wait_until_empty(waiting, repeated)
+        def retried():
+            # Topics take turns, so each older retry of a record's topic may first wait for a hanging call.
+            successes = self._history.successes(is_replayed=is_replayed) if topics_of(self._mix)[1:] else ()
+            return len({it.item for it in successes if it.attempt > 1})
+
+        left = await self._bus.wait_until_empty(waiting, lambda: repeated() + retried())
         where = "replayed" if is_replayed else "live"
         self._history.require(not left, f"progress: {len(left)} {where} records starve, such as {left[:1]}")
 

@@ -157,6 +157,12 @@ FOUND = {
     "fails_slowly parked unknown_type start_replay pause_replay retry_record resolve_records deploy",
     "a breaker keeps its doubled rest": "8891737530101 breaker on_replay=function fails start_replay "
     "pause_replay seek_group=undone",
+    "a limit ends before a new leader knows it": "2179520001 ordering=none batch=30 dead_letter "
+    "max_lease=30 rejected parked leader_dies=after tiny_steps relax_leases=raised seek_group=append_time "
+    "resolve_records restore_parked=retry redrive_dead_letters recall=rate",
+    "a hanging retry gets every second turn": "2179520027 topics start=time ordering=key batch=30 timeout "
+    "max_lease=30 max_unacked=8 where on_replay=function fails_in_replay ignores_cancel=fails_in_replay "
+    "start_replay",
 }
 
 
