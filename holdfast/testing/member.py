@@ -126,6 +126,11 @@ class LocalLink(Link):
         hello = check_start(start, max_credits=self._broker.settings.max_credits)
         self._stream_here = self._broker.live.join(hello, self._notify)
         self._broker.live.attach(self._stream_here, self)
+        if self._broker.live.is_loading(self._stream_here):
+            # No recall can reach a waiting member, so a real one now doubts its leases and begins no record.
+            # This member checks its leases only for this wait, because its assignment removes the timeout.
+            self.core.leases.set_timeout(math.inf)
+            self.core.leases.doubt()
 
     def _send_requests(self, session: Session) -> bool:
         if not self.core.is_assigned or session.ended is not None:
@@ -158,6 +163,8 @@ class LocalLink(Link):
             self.receive(pushed)
         while (message := live.next_message(session)) is not None:
             some = True
+            if not self.core.leases.is_valid():
+                self._arrived.set()  # The load is over, so the handler must look at its records again.
             self.receive(message)
         if session.ended is not None:
             raise session.ended

@@ -127,7 +127,19 @@ def test_a_worker_begins_no_prefetched_record_that_was_stopped_during_a_load(nig
     assert night.is_loading
     night.sim.run_for(15)
     assert not night.is_loading
-    assert night.begun[-1][2] < returned_at + 1
+    assert night.begun[-1][2] < returned_at + 0.5
+
+
+def test_a_worker_begins_no_prefetched_record_while_a_new_filter_causes_a_load(night):
+    night.work(0.05, ["a"] * 200, concurrency=1, prefetch=100)
+    night.sim.run_for(0.5)
+    definition = night.do(lambda bus: bus.group("g")).definition
+    night.do(lambda bus: bus.put_group("g", replace(definition, where="key != 'a'")))
+    returned_at = night.sim.world.now
+    assert night.sim.run_until(lambda: night.is_loading, 1)
+    night.sim.run_for(15)
+    assert not night.is_loading
+    assert night.begun[-1][2] < returned_at + 0.5
 
 
 def test_a_wait_for_a_pause_outlasts_the_load_and_the_running_call(night):

@@ -163,6 +163,9 @@ FOUND = {
     "a hanging retry gets every second turn": "2179520027 topics start=time ordering=key batch=30 timeout "
     "max_lease=30 max_unacked=8 where on_replay=function fails_in_replay ignores_cancel=fails_in_replay "
     "start_replay",
+    "a worker goes on while a new filter causes a load": "226400013 topics dead_letter max_lease=30 "
+    "on_replay=function replay.rate=0.125 fails_in_replay parked tiny_steps start_replay dead_letter_record "
+    "restore_parked=retry recall=filter",
 }
 
 
