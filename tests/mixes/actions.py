@@ -312,7 +312,7 @@ class Operator:
             await self.set_limit("rate_limit", "4/h")
             await self._hold()
             await self.set_limit("rate_limit", self._mix.get("rate_limit", 0))
-            if self._mix.has("leader_dies=after") and not self._mix.has("rate_limit"):
+            if self._mix.has("leader_dies", "tiny_steps") and not self._mix.has("rate_limit"):
                 # A leader that loads the group only now has never seen a limit, so it recalls nothing.
                 self._history.stops[-1].until = self._bus.clock.time()
         else:
