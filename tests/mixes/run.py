@@ -415,16 +415,22 @@ class _Scenes:
             # A new record that fails its trial doubles the breaker's rest, which can outlast this pause.
             lasts = {it.worker: it for it in history.handlings}.values() if self._mix.has("breaker") else ()
             is_new |= any(it.attempt == 1 and it.outcome in ("failed", "cut") for it in lasts)
-            if not (is_new or self._has_backlog_moved(sent) or (is_searching and is_killing)):
+            if not (is_new or self._has_backlog_moved(sent, called) or (is_searching and is_killing)):
                 return
 
-    def _has_backlog_moved(self, sent):
-        """Tell whether a live record has had its first attempt after the first ``sent`` deliveries."""
+    def _has_backlog_moved(self, sent, called):
+        """Tell whether a live record was first sent or first called after so many deliveries and calls."""
         history = self._history
         # After these actions, even the records that were handled before wait for a first attempt.
         rewound = max(history.rewinds, default=0.0)
         earlier = {it.item for it in history.deliveries[:sent] if it.at >= rewound and not it.is_replayed}
-        return any(not it.is_replayed and it.item not in earlier for it in history.deliveries[sent:])
+        # A hanging worker gives records back, so a record's first call can come long after its delivery.
+        begun = {it.item for it in history.handlings[:called] if it.began >= rewound and not it.is_replayed}
+        return any(
+            not it.is_replayed and it.item not in known
+            for known, later in ((earlier, history.deliveries[sent:]), (begun, history.handlings[called:]))
+            for it in later
+        )
 
     def _longest_call(self):
         now = self._bus.clock.time()

@@ -166,6 +166,12 @@ FOUND = {
     "a worker goes on while a new filter causes a load": "226400013 topics dead_letter max_lease=30 "
     "on_replay=function replay.rate=0.125 fails_in_replay parked tiny_steps start_replay dead_letter_record "
     "restore_parked=retry recall=filter",
+    "a limit begins and ends during a load": "6018490045 prefetch=120 dead_letter on_replay=function "
+    "fails_in_replay rejected parked leader_dies=before tiny_steps start_replay erase recall=rate "
+    "keeps=pausing",
+    "a backlog moves by records that were given back": "4877250020 ordering=none max_lease=30 "
+    "max_retrying=2 fair_by=tenant tenant_rate=10/m on_replay=run fails hangs rejected ignores_cancel=hangs "
+    "start_replay seek_group=latest delete_group",
 }
 
 
