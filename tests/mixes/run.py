@@ -400,11 +400,14 @@ class _Scenes:
         await self._expect_retries(began)
 
     async def _wait_for_first_attempts(self):
-        history = self._history
-        for _ in range(20):
+        history, rounds = self._history, 0
+        while rounds < 20:
             sent, called = len(history.deliveries), len(history.handlings)
             # A pause shows the end of a backlog only if one hanging call cannot fill it.
             await self._bus.advance(max(2 * TIMEOUT, 1.5 * self._longest_call()))
+            if self._has_backlog_moved(sent, called):
+                continue  # Each record moves the backlog at most twice, so these rounds need no limit.
+            rounds += 1
             is_searching = 0 < len(history.times_of("crash")) < most_crashes(self._mix, 3)
             is_killing = any(it.item.kind == "kills" for it in history.deliveries[sent:])
             is_new = any(
@@ -415,7 +418,7 @@ class _Scenes:
             # A new record that fails its trial doubles the breaker's rest, which can outlast this pause.
             lasts = {it.worker: it for it in history.handlings}.values() if self._mix.has("breaker") else ()
             is_new |= any(it.attempt == 1 and it.outcome in ("failed", "cut") for it in lasts)
-            if not (is_new or self._has_backlog_moved(sent, called) or (is_searching and is_killing)):
+            if not (is_new or (is_searching and is_killing)):
                 return
 
     def _has_backlog_moved(self, sent, called):
