@@ -2,7 +2,8 @@
 
 Three clusters run at once, and work in turn, in another order each round: without certificates; with
 certificates for the links between brokers, and clients in plain text; with certificates for all, where each
-call is checked for a grant. The client and the brokers share this machine. Ratios are of medians.
+call is checked for a grant. The client and the brokers share this machine. A ratio is the median of
+the rounds' ratios.
 """
 
 from __future__ import annotations
