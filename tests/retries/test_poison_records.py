@@ -13,7 +13,7 @@ from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import Run, run
 from holdfast.chaos.sim.sabotage import NONE
 
-SEEDS = (1, 2, 3, 5, 7, 8, 9, 10)
+SEEDS = (1, 2, 3, 5, 7, 8, 9, 10, 18, 22, 30)
 
 
 def _plan(seed: int, guest: str) -> Plan:
