@@ -100,10 +100,13 @@ test-slow-real: $(COMPLETE) ### the slow tests with real servers
 test-slow-virtual: $(COMPLETE) ### the other slow tests, and the quick properties again with new examples
 	nice -n 3 $(PYTEST) -m "(slow or hypothesis) and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
+# All parts run, also after a failure, so that one long run shows every fault.
 release-check: $(COMPLETE) release-programs ### the long tests, which CI only samples, and all properties, with new random inputs: [SEED=s]
-	$(SEEDED) $(PYTEST) -m "(release or hypothesis) and not alone" --strict-skips --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
-	$(BIN)/python -m pytest -n 0 -m alone --strict-skips $(PYTEST_ARGS) $(UNLESS_EMPTY)
-	$(if $(PYTEST_ARGS),,$(LAST_RELEASE_TESTS))
+	failed=; \
+	$(SEEDED) $(PYTEST) -m "(release or hypothesis) and not alone" --strict-skips --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY) || failed="$$failed long-tests"; \
+	$(BIN)/python -m pytest -n 0 -m alone --strict-skips $(PYTEST_ARGS) $(UNLESS_EMPTY) || failed="$$failed alone"; \
+	$(if $(PYTEST_ARGS),true,$(LAST_RELEASE_TESTS)) || failed="$$failed last-release"; \
+	[ -z "$$failed" ] || { echo "these parts of the release check failed:$$failed" >&2; exit 1; }
 
 # The inputs are fixed, so that a failure comes from a change of the product.
 LAST_RELEASE_TESTS = HOLDFAST_SIM_SEED= $(BIN)/python -m tests.last_release -n $(JOBS)

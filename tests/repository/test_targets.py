@@ -47,6 +47,22 @@ def test_the_release_check_fetches_its_programs_and_refuses_skips():
     assert ["--strict-skips" in run for run in runs] == [True, True]
 
 
+@pytest.mark.parametrize(
+    ("failing", "part"),
+    [("hypothesis", "long-tests"), ("-m alone", "alone"), ("last_release", "last-release"), ("none", None)],
+)
+def test_the_release_check_runs_all_its_parts_and_names_those_that_failed(tmp_path, failing, part):
+    (tmp_path / "python").write_text(f'#!/bin/sh\necho ran\ncase "$*" in *"{failing}"*) exit 1;; esac\n')
+    (tmp_path / "python").chmod(0o755)
+    prepared = ["--old-file=.venv/.complete", "--old-file=release-programs"]
+    command = ["make", "-s", "release-check", *prepared, f"BIN={tmp_path}", "SEED=1"]
+    environment = {"PATH": os.environ["PATH"]}
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert done.stdout.split() == ["ran"] * 3
+    assert bool(done.returncode) == bool(part)
+    assert re.findall(r"failed: (.*)", done.stderr) == ([part] if part else [])
+
+
 def test_the_whole_release_check_runs_the_tests_of_the_last_release():
     assert "-m tests.last_release" in plan("release-check")
     assert "-m tests.last_release" not in plan("release-check", "PYTEST_ARGS=tests/chaos")
