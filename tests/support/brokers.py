@@ -132,6 +132,17 @@ async def until_all_vote(brokers: list[Broker]) -> None:
     await eventually(lambda: all(map(has_all_voters, brokers)))
 
 
+async def _try_to_create_topic(client: Client) -> bool:
+    """Create the topic "t", unless a busy machine has just caused an election."""
+    try:
+        await client.create_topic()
+    except grpc.aio.AioRpcError as error:
+        if "no leader is known; nothing was done" not in (error.details() or ""):
+            raise
+        return False
+    return True
+
+
 @asynccontextmanager
 async def three(data_dir: Path, **settings: Any) -> AsyncIterator[tuple[list[Broker], list[Client]]]:
     """Three running brokers with topic "t" of one partition, and a client of each."""
@@ -159,7 +170,7 @@ async def three(data_dir: Path, **settings: Any) -> AsyncIterator[tuple[list[Bro
         await asyncio.gather(*(broker.wait_ready() for broker in brokers))
         await until_all_vote(brokers)
         clients = [Client(broker.client_address) for broker in brokers]
-        await clients[0].create_topic()
+        await eventually(lambda: _try_to_create_topic(clients[0]))
         yield brokers, clients
     finally:
         for client in clients:
