@@ -172,6 +172,9 @@ FOUND = {
     "a backlog moves by records that were given back": "4877250020 ordering=none max_lease=30 "
     "max_retrying=2 fair_by=tenant tenant_rate=10/m on_replay=run fails hangs rejected ignores_cancel=hangs "
     "start_replay seek_group=latest delete_group",
+    "a killer goes first while the cursors rest": "5985460010 ordering=key concurrency=2 retry=endless "
+    "dead_letter max_lease=30 fair_by=key tenant_rate=10/m on_replay=run replay.rate=0.125 kills parked "
+    "tiny_steps start_replay resume_replay restore_parked=discard keeps=erasing",
 }
 
 

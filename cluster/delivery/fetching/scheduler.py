@@ -122,7 +122,8 @@ def _choose(
         fetched = _without_prefetch(selection, holder, flows, retries_first)
     else:
         fetched = selection.from_all(flows, retries_first)
-    if fetched is None and rests and not holder.in_flight:
+    # While the cursors rest, other records may lie ahead of them. The member fetches again afterwards.
+    if fetched is None and rests and not holder.in_flight and group.catch_up.rests_until is None:
         return selection.suspects(search.alone(suspected, holder, stamp_us, 0))
     return fetched
 
