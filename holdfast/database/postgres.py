@@ -86,9 +86,9 @@ def close_and_return(connection: Any) -> None:
         connection.close()
     finally:
         # A program's own `close` may return the connection, or only call psycopg's. The pool's count tells
-        # which, except in a pool with `reset=`, which counts later.
+        # which. A pool with `reset=` counts too late, but a place too many harms less than a lost one.
         is_psycopgs = getattr(connection.close, "__module__", None) == "psycopg.connection"
-        only_closes = is_psycopgs or (not getattr(pool, "_reset", None) and _closed_returns(pool) == before)
+        only_closes = is_psycopgs or _closed_returns(pool) == before
         if only_closes and connection.closed and connection._pool is pool:
             pool.putconn(connection)
 

@@ -102,8 +102,9 @@ class ForwardingSubclass(psycopg.Connection):
         (Proxy, {}),
         (Proxy, {"reset": id}),
         (Forwarding, {}),
+        (Forwarding, {"reset": id}),
+        (ConnectionPool.getconn, {"connection_class": ForwardingSubclass, "reset": id}),
         (Returning, {}),
-        (Returning, {"reset": id}),
         (ClosingAndReturning, {}),
     ],
 )
@@ -116,6 +117,15 @@ async def test_a_pool_gets_each_connection_back_once(postgres, lend, options, is
             with pytest.raises(psycopg.OperationalError):
                 link.connection.execute("SELECT pg_terminate_backend(pg_backend_pid())")
         await connecting.discard(link)
+        await connecting.close()
+        assert pool.putconn.call_count == 1
+
+
+async def test_a_pool_with_a_reset_gets_an_open_connection_back_once(postgres):
+    with ConnectionPool(postgres.dsn, min_size=1, reset=id) as pool:
+        pool.putconn = Mock(wraps=pool.putconn)
+        connecting = Connector(PostgresOutbox(), lambda: Returning(pool), None)
+        await connecting.discard(await connecting.open())
         await connecting.close()
         assert pool.putconn.call_count == 1
 
