@@ -8,9 +8,10 @@ ordering by key, by partition and not at all.
 
 A trial publishes at one rate, and waits until its events are handled. An event's delay lasts from the time
 at which it was due to its first call in a group. The search doubles the rate until the p99 delay exceeds a
-second, and then narrows the highest rate down to 10 %. The processor time for an event includes the idle
-work and the jobs of its trial. If the clients use most of the machine, the servers could do more on their
-own machines.
+second, and then narrows the highest rate down to 10 %. These trials last at most 5 s. If `--seconds` is
+longer, trials of that length then raise or lower the rate in steps of 9 %, and decide the highest rate. The
+processor time for an event includes the idle work and the jobs of its trial. If the clients use most of the
+machine, the servers could do more on their own machines.
 
 Each figure is the median of the rounds, in which the systems take turns on new clusters. Each trial and each
 round's highest rate go to stderr. The run fails if a client raises an error, or if a group misses an event.
@@ -26,6 +27,7 @@ import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -39,13 +41,14 @@ from benchmarks.harness import calibration
 from benchmarks.options import Option, parse_options, refuse
 from benchmarks.rivals import AGAINST, ALONE, PEER, TITLES, choose_systems, running
 from benchmarks.usage import processor_seconds
-from holdfast.chaos.fleet.capacity import FIRST_RATE, Trial, find_capacity, try_rate
+from holdfast.chaos.fleet.capacity import FIRST_RATE, Trial, find_capacity, refine_capacity, try_rate
 from holdfast.chaos.fleet.control import Fleet, running_fleet
 from holdfast.chaos.fleet.on_holdfast import create_topics
 from holdfast.chaos.fleet.shape import Shape
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 
 _PRECISION = 1.1
+_SHORT_SECONDS = 5.0
 
 
 class Figures(NamedTuple):
@@ -104,29 +107,33 @@ class Meter:
 
 async def measure(title: str, fleet: Fleet, servers: Sequence[int], options: argparse.Namespace) -> Figures:
     """Measure a running fleet, first idle and then at rising rates."""
-    trials: dict[float, tuple[Trial, Cost]] = {}
+    costs: dict[Trial, Cost] = {}
+    short = min(options.seconds, _SHORT_SECONDS)
 
-    async def attempt(rate: float) -> Trial:
+    async def attempt(rate: float, seconds: float = short) -> Trial:
         meter = Meter(servers, fleet.pids)
-        trial, cost = trials[rate] = await try_rate(fleet, rate, options.seconds), meter.read()
+        trial = await try_rate(fleet, rate, seconds)
+        cost = costs[trial] = meter.read()
         busiest, others = cost.busiest / cost.seconds, (cost.servers - cost.busiest) / cost.seconds
         cores = (
             f"busiest server {busiest:.2f}, others {others:.2f}, clients {cost.clients / cost.seconds:.2f}"
         )
-        print(f"{title}, {trial}; cores: {cores}", file=sys.stderr)
+        print(f"{title}, {seconds:g} s at {trial}; cores: {cores}", file=sys.stderr)
         return trial
 
     meter = Meter(servers, fleet.pids)
-    await asyncio.sleep(options.seconds)
+    await asyncio.sleep(short)
     idle = meter.read()
     await fleet.start_jobs()
     await fleet.catch_up()
     best = await (attempt(FIRST_RATE) if options.quick else find_capacity(attempt, _PRECISION))
+    if options.seconds > short and not options.quick:
+        best = await refine_capacity(partial(attempt, seconds=options.seconds), _PRECISION, best.rate)
     await fleet.finish()
     if fleet.ledger.failures:
         raise SystemExit(f"{title}: a client has failed: {fleet.ledger.failures[0].text}")
     print(f"{title}, highest rate of this round: {best.rate:,.0f} events/s", file=sys.stderr)
-    (first, low), high = trials[FIRST_RATE], trials[best.rate][1]
+    (first, low), high = next(iter(costs.items())), costs[best]
     return Figures(
         best.rate,
         *(1e3 * seconds / best.events for seconds in (high.busiest, high.servers, high.clients)),
@@ -188,7 +195,7 @@ OPTIONS = (
     ALONE,
     AGAINST,
     Option("--rounds", 1, help="repetitions"),
-    Option("--seconds", 5.0, quick=0.5, help="the time of each trial"),
+    Option("--seconds", _SHORT_SECONDS, quick=0.5, help="the time for which the highest rate must hold"),
 )
 
 

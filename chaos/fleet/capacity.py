@@ -57,17 +57,21 @@ async def try_rate(fleet: Fleet, rate: float, seconds: float) -> Trial:
     return Trial(rate, events, median, p99, ledger.longest_lag(began))
 
 
-async def find_capacity(attempt: Callable[[float], Awaitable[Trial]], precision: float) -> Trial:
-    """Double the rate until it is too high, narrow it down, and return the best trial.
+async def find_capacity(
+    attempt: Callable[[float], Awaitable[Trial]], precision: float, first: float = FIRST_RATE, step: float = 2
+) -> Trial:
+    """Raise the rate until it is too high, narrow it down, and return the best trial.
 
     Args:
         precision: the search ends when a rate has failed that is at most this many times the result.
+        first: the rate of the first trial.
+        step: the factor by which the rate rises or falls, until one rate has held and another has failed.
 
     Raises:
         FailedPreconditionError: not even a few events a second are sustained.
     """
     best: Trial | None = None
-    rate, too_high = FIRST_RATE, math.inf
+    rate, too_high = first, math.inf
     while best is None or too_high > best.rate * precision:
         trial = await attempt(rate)
         if trial.is_sustained:
@@ -75,7 +79,20 @@ async def find_capacity(attempt: Callable[[float], Awaitable[Trial]], precision:
         else:
             too_high = rate
         if best is not None:
-            rate = min(2 * best.rate, math.sqrt(best.rate * too_high))
-        elif (rate := rate / 2) < _LOWEST_RATE:
+            rate = min(step * best.rate, math.sqrt(best.rate * too_high))
+        elif (rate := rate / step) < _LOWEST_RATE:
             raise FailedPreconditionError(f"the fleet is too large for this machine; at {trial}")
     return best
+
+
+async def refine_capacity(
+    attempt: Callable[[float], Awaitable[Trial]], precision: float, estimate: float
+) -> Trial:
+    """Find the capacity with few long trials, given the rate that short trials have found.
+
+    A backlog can grow unnoticed during a short trial, so the search begins two steps below the estimate.
+    """
+    step = 2.0
+    while step >= precision:
+        step = math.sqrt(step)
+    return await find_capacity(attempt, precision, estimate / step**2, step)
