@@ -175,6 +175,16 @@ FOUND = {
     "a killer goes first while the cursors rest": "5985460010 ordering=key concurrency=2 retry=endless "
     "dead_letter max_lease=30 fair_by=key tenant_rate=10/m on_replay=run replay.rate=0.125 kills parked "
     "tiny_steps start_replay resume_replay restore_parked=discard keeps=erasing",
+    "each load lets the first partition's retries go first": "3 topics ordering=none concurrency=1 "
+    "retry=endless dead_letter max_lease=30 fair_by=tenant tenant_concurrency=1 fails_slowly hangs kills "
+    "tiny_steps",
+    "each load lets a replay take a tenant's slot": "0 topics ordering=none concurrency=1 retry=endless "
+    "dead_letter max_lease=30 fair_by=tenant tenant_concurrency=1 on_replay=function fails_slowly hangs "
+    "kills tiny_steps start_replay",
+    "a rest begins after the retries have gone": "195 semantics=exactly_once ordering=key prefetch=least "
+    "retry=endless timeout fatal prune prune_every=30 max_lease=30 where rate_limit=15/m on_replay=run "
+    "replay.start=cut fails_slowly kills parked fatal_error leader_dies=before tiny_steps start_replay "
+    "seek_group=undone recall=withdraw deploy change_leader",
 }
 
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 #: A step and its rest take this many seconds for each failed record, of which the work takes most.
 _SECONDS_PER_RECORD = 16e-6
+#: Retries wait for the cursors at most this many seconds, because cursors move only when a member fetches.
+_MOST_AWAITED = 1.0
 
 
 class CatchUp:
@@ -22,6 +24,8 @@ class CatchUp:
 
     def __init__(self, per_step: int) -> None:
         self.rests_until: float | None = None
+        #: The first rest sets this time. The first fetch that ends without a rest sets it to 0 for good.
+        self._awaited_until: float | None = None
         self._per_step = per_step
         self._passed = 0
 
@@ -30,6 +34,23 @@ class CatchUp:
         self._passed += records
         if self._passed > self._per_step:
             self.rests_until, self._passed = now + self._passed * _SECONDS_PER_RECORD, 0
+            if self._awaited_until is None:
+                self._awaited_until = now + _MOST_AWAITED
+
+    def is_awaited(self, now: float) -> bool:
+        """Tell whether retries and a named replay should still wait for the cursors.
+
+        A lone worker that keeps crashing causes one load after another. If nothing waited, that worker would
+        only ever get the retries of the first partitions, or the records of the replay.
+        """
+        return now < (self._awaited_until or 0.0)
+
+    def end_fetch(self) -> bool:
+        """Note the end of a fetch, and tell whether that has ended the wait for the cursors."""
+        if not self._awaited_until or self.rests_until is not None:
+            return False
+        self._awaited_until = 0.0
+        return True
 
     def end_rest(self, now: float) -> bool:
         """End a rest whose time is over, and tell whether there was one. A member must then fetch again."""

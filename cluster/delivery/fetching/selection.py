@@ -126,11 +126,14 @@ class Selection:
         # A handler also gives its records back when it pauses for a hanging call. It begins a delivery in the
         # order of the partitions, so a retry in the same delivery could overtake those records each time.
         resumes = share.has_paused and share.is_handler
-        if failing and not (gives_way or resumes):
+        if failing and not (gives_way or resumes or self._awaits_cursors(flows)):
             self._lease_retries(
                 failing, min(share.owed(holder.in_flight, draft.allowance), retries_first), flows
             )
         self._lease_first_attempts(flows)
+        # The cursors have now gone as far as they can, unless they rest.
+        if self._group.catch_up.rests_until is not None and self._awaits_cursors(flows):
+            return draft.finish()
         if failing and share.debt and holder.linger_until is None and self._group.is_behind_rival(holder):
             # Retries that have had their share must not overtake a first attempt that may soon be free.
             holder.linger_until = draft.now + self._group.settings.credit_linger
@@ -153,6 +156,10 @@ class Selection:
                 flow.retry_due_us(self._stamp_us) <= self._stamp_us for flow in failing
             )
         return draft.finish()
+
+    def _awaits_cursors(self, flows: Sequence[Flow]) -> bool:
+        """Tell whether retries wait, because older ones may lie ahead of a cursor after a load."""
+        return self._group.catch_up.is_awaited(self._draft.now) and any(flow.hides_suspects for flow in flows)
 
     def _may_starve_others(self) -> bool:
         """Tell whether a stalled worker's retry could take a free slot from the records that it gave back.

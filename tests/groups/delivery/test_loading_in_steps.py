@@ -261,6 +261,37 @@ def test_a_retry_that_is_due_later_wakes_its_group_after_a_load():
     assert len(a.handed) == 24
 
 
+@pytest.mark.parametrize("ordering", [KEY, NONE])
+@pytest.mark.parametrize("oldest", range(4))
+def test_the_oldest_retry_goes_first_after_a_load(oldest, ordering):
+    world, a = failed(records=3, partitions=4, kind=RETRY, delay_ms=1_000, ordering=ordering)
+    world.advance(1.5)
+    for place in list(a.handed):
+        a.nack(place, RETRY, delay_ms=1_000 if place[1] == oldest else 2_000)
+    world.settle_down()
+    a.start["credits"] = 1
+    begin_load(world, a)
+    end_load(world)
+    world.advance(0.1)
+    assert [partition for _, partition, _ in a.handed] == [oldest]
+
+
+def test_retries_do_not_wait_long_for_the_cursors_of_a_busy_member():
+    settings = replace(SLOW, step_pause=0.001)
+    world, a = failed(records=3, partitions=32, settings=settings, kind=RETRY, delay_ms=1_000)
+    a.start["credits"] = 1
+    world.lead()
+    world.publish("t", 0, *[b"new%d" % n for n in range(100)])
+    world.now += 2
+    a.connect()
+    world.advance(2)
+    assert list(a.handed) == [("t", 0, 3)]
+    a.ack(("t", 0, 3))
+    world.leader.credit(a.session, 1)
+    world.advance(0.01)
+    assert [offset < 3 for _, _, offset in a.handed] == [True]
+
+
 # -- a running group ----------------------------------------------------------------
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from holdfast.cluster.delivery.fetching.catch_up import CatchUp
 from holdfast.cluster.delivery.fetching.fetched import Fetched
 from holdfast.cluster.delivery.group.shared.notifications import Notifications
 from holdfast.cluster.delivery.group.shared.partitions import GroupPartition
@@ -28,7 +29,11 @@ class GroupLimits:
     """
 
     def __init__(
-        self, state: GroupState, notifications: Notifications, may_have: Callable[[Session], bool]
+        self,
+        state: GroupState,
+        notifications: Notifications,
+        may_have: Callable[[Session], bool],
+        catch_up: CatchUp,
     ) -> None:
         self._state = state
         self._notifications = notifications
@@ -40,6 +45,7 @@ class GroupLimits:
         self._shared.groups[state.name] = self._wake_freed
         if not self._is_replay:
             self._shared.awaits_live_members = lambda: not state.defined or state.gathering
+            self._shared.is_live_catching_up = lambda: catch_up.is_awaited(self._shared.now)
 
     @property
     def _rates(self) -> tuple[Limiter, ...]:
@@ -87,7 +93,7 @@ class GroupLimits:
             del self._shared.groups[self._state.name]
             self._shared.replays.pop(self._state.name, None)
             if not self._is_replay:
-                self._shared.awaits_live_members = lambda: False
+                self._shared.awaits_live_members = self._shared.is_live_catching_up = lambda: False
         if not self._shared.groups:
             del self._state.context.shared_limits[live_group(self._state.name)]
 
@@ -95,6 +101,11 @@ class GroupLimits:
         """Wake a member's stream of the replay, because one of the member's calls may have ended."""
         if (replayed := self._shared.awaits_slot.pop(session.member, None)) is not None:
             replayed.notify()
+
+    def note_caught_up(self) -> None:
+        """Wake the replay's streams, which have waited for the live group's cursors."""
+        while self._shared.awaits_slot:
+            self._shared.awaits_slot.popitem()[1].notify()
 
     # -- deliveries ---------------------------------------------------------
 
@@ -196,6 +207,8 @@ class GroupLimits:
         if self._needs_free_slot(session):
             if holder.beside is None and self._shared.awaits_live_members():
                 return 0  # A new leader does not know yet which slots the member's live records have.
+            if holder.beside is not None and self._shared.is_live_catching_up():
+                return 0  # Live records go first, and the leader may not have come to them yet.
             # Any record might run in a call of its own, so each counts as a slot.
             calls = holder.share.calls
             return (calls - holder.in_flight - holder.held_beside) * (holder.concurrency // calls)

@@ -63,7 +63,7 @@ class Sending:
         self._notifications = notifications
         self.turns = notifications.turns
         self.spreading = Spreading()
-        self.limits = GroupLimits(state, notifications, self.may_have)
+        self.limits = GroupLimits(state, notifications, self.may_have, self.catch_up)
         self.skipping = Skipping(state, settling)
         self._by_holder: dict[Holder, Session] = {}
         self.yielding = Yielding(state, notifications, self._by_holder.values())
@@ -234,6 +234,8 @@ class Sending:
             # So does a member of a paused group, whose turn comes from the records that it has given back.
             keeps_turn = session.holder.linger_until is not None or self._state.limits.is_paused
             self.limits.end_fetch(session, now, keeps_turn=keeps_turn)
+            if self.catch_up.end_fetch():
+                self.limits.note_caught_up()
 
     def _allowance(self, session: Session, now: float) -> int:
         """Return how many records a member may be sent now."""
