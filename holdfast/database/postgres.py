@@ -86,7 +86,7 @@ def close_and_return(connection: Any) -> None:
         connection.close()
     finally:
         # A program's own `close` may return the connection, or only call psycopg's. The pool's count tells
-        # which. A pool with `reset=` counts too late, but a place too many harms less than a lost one.
+        # which. A pool with `reset=` counts too late, and may then grow, which is safer than shrinking.
         is_psycopgs = getattr(connection.close, "__module__", None) == "psycopg.connection"
         only_closes = is_psycopgs or _closed_returns(pool) == before
         if only_closes and connection.closed and connection._pool is pool:

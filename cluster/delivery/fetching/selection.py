@@ -131,7 +131,7 @@ class Selection:
                 failing, min(share.owed(holder.in_flight, draft.allowance), retries_first), flows
             )
         self._lease_first_attempts(flows)
-        # The cursors have now gone as far as they can, unless they rest.
+        # Retries wait only during a rest, because the end of that rest makes the member fetch again.
         if self._group.catch_up.rests_until is not None and self._awaits_cursors(flows):
             return draft.finish()
         if failing and share.debt and holder.linger_until is None and self._group.is_behind_rival(holder):

@@ -43,7 +43,7 @@ class SharedLimits:
         replays: the limiter of each replay's own rate, kept here so that it outlives a rebuild of its group.
         groups: by the name of each such group, a function that wakes the members whose tenants may go on.
         holders: the holder of each member, by its id and whether the stream is that of the replay.
-        awaits_slot: the replay's stream of each member whose slots are all taken.
+        awaits_slot: the replay's stream of each member that waits for a slot, or for the live cursors.
         awaits_live_members: tells whether the live group is being loaded, or waits for returning members.
         is_live_catching_up: tells whether a replay should wait for the live group's cursors; see ``CatchUp``.
     """
