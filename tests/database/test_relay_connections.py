@@ -130,6 +130,23 @@ async def test_a_pool_with_a_reset_gets_an_open_connection_back_once(postgres):
         assert pool.putconn.call_count == 1
 
 
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="a known fault: docs/reference/limits.md")
+async def test_a_pool_with_a_reset_gets_a_closed_connection_back_once(postgres):
+    done = threading.Event()
+    with ConnectionPool(postgres.dsn, min_size=2, num_workers=1, reset=lambda _: done.wait()) as pool:
+        pool.wait()
+        # The reset keeps the pool's only thread busy, so the pool always counts the relay's return late.
+        pool.putconn(pool.getconn())
+        pool.putconn = Mock(wraps=pool.putconn)
+        connecting = Connector(PostgresOutbox(), lambda: ClosingAndReturning(pool), None)
+        try:
+            await connecting.discard(await connecting.open())
+            await connecting.close()
+        finally:
+            done.set()
+        assert pool.putconn.call_count == 1
+
+
 @pytest.mark.parametrize("is_chosen", [True, False])
 async def test_a_connection_of_another_kind_of_pool_is_closed(postgres, is_chosen):
     with psycopg.connect(postgres.dsn) as connection:
