@@ -45,7 +45,7 @@ class GroupLimits:
         self._shared.groups[state.name] = self._wake_freed
         if not self._is_replay:
             self._shared.awaits_live_members = lambda: not state.defined or state.gathering
-            self._shared.is_live_catching_up = lambda: catch_up.is_awaited(self._shared.now)
+            self._shared.awaits_live_cursors = lambda: catch_up.is_awaited(self._shared.now)
 
     @property
     def _rates(self) -> tuple[Limiter, ...]:
@@ -93,7 +93,7 @@ class GroupLimits:
             del self._shared.groups[self._state.name]
             self._shared.replays.pop(self._state.name, None)
             if not self._is_replay:
-                self._shared.awaits_live_members = self._shared.is_live_catching_up = lambda: False
+                self._shared.awaits_live_members = self._shared.awaits_live_cursors = lambda: False
         if not self._shared.groups:
             del self._state.context.shared_limits[live_group(self._state.name)]
 
@@ -207,7 +207,7 @@ class GroupLimits:
         if self._needs_free_slot(session):
             if holder.beside is None and self._shared.awaits_live_members():
                 return 0  # A new leader does not know yet which slots the member's live records have.
-            if holder.beside is not None and self._shared.is_live_catching_up():
+            if holder.beside is not None and self._shared.awaits_live_cursors():
                 return 0  # Live records go first, and the leader may not have come to them yet.
             # Any record might run in a call of its own, so each counts as a slot.
             calls = holder.share.calls

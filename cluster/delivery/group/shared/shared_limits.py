@@ -45,7 +45,7 @@ class SharedLimits:
         holders: the holder of each member, by its id and whether the stream is that of the replay.
         awaits_slot: the replay's stream of each member that waits for a slot, or for the live cursors.
         awaits_live_members: tells whether the live group is being loaded, or waits for returning members.
-        is_live_catching_up: tells whether a replay should wait for the live group's cursors; see ``CatchUp``.
+        awaits_live_cursors: tells whether a replay should wait for the live group's cursors; see ``CatchUp``.
     """
 
     def __init__(self) -> None:
@@ -55,7 +55,7 @@ class SharedLimits:
         self.holders: dict[tuple[str, bool], Holder] = {}
         self.awaits_slot: dict[str, Session] = {}
         self.awaits_live_members: Callable[[], bool] = lambda: False
-        self.is_live_catching_up: Callable[[], bool] = lambda: False
+        self.awaits_live_cursors: Callable[[], bool] = lambda: False
 
     @property
     def now(self) -> float:
