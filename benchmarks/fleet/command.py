@@ -133,7 +133,8 @@ async def measure(title: str, fleet: Fleet, servers: Sequence[int], options: arg
     if fleet.ledger.failures:
         raise SystemExit(f"{title}: a client has failed: {fleet.ledger.failures[0].text}")
     print(f"{title}, highest rate of this round: {best.rate:,.0f} events/s", file=sys.stderr)
-    (first, low), high = next(iter(costs.items())), costs[best]
+    first = next(trial for trial in costs if trial.rate == FIRST_RATE)
+    low, high = costs[first], costs[best]
     return Figures(
         best.rate,
         *(1e3 * seconds / best.events for seconds in (high.busiest, high.servers, high.clients)),
