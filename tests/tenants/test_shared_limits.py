@@ -5,17 +5,18 @@ from collections import deque
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.partition.limiter import WHOLE
+from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.state.replay_view import find_replay
 from holdfast.v1 import bus_pb2, log_pb2
-from tests.support.live_kit import GROUP, ROOM, World
+from tests.support.live_kit import GROUP, ROOM, Client, World
 from tests.support.scheduler_kit import unpack
 
 
 class Bus(World):
     """Has a group that has settled its records, and runs the woken streams in the order of their waking."""
 
-    def __init__(self, records):
-        super().__init__({"t": 1})
+    def __init__(self, records, settings=None):
+        super().__init__({"t": 1}, settings=settings)
         self.woken, self.fetches, self.records = deque(), 0, records
         self.limit()
         self.publish("t", 0, *[b"a"] * records)
@@ -115,6 +116,34 @@ def test_live_records_get_their_turn_although_the_replay_that_set_the_timer_is_d
     assert (replayed.got, live.got) == (1, 0)
     bus.advance(2)
     assert live.got == 1
+
+
+def test_a_replay_waits_only_a_second_for_the_cursors_of_a_live_stream_that_takes_nothing():
+    bus = Bus(1, DeliverySettings(retries_per_step=2))
+    bus.limit(max_lease_ms=600_000)
+    bus.publish("t", 0, *[b"a"] * 9)
+    parker = Client(bus, "parker")
+    bus.advance(2)
+    while parker.pump():
+        bus.run()
+    for place in list(parker.handed):
+        parker.nack(place, bus_pb2.NACK_KIND_PARK)
+    bus.settle_down()
+    assert len(bus.retries()) == 9
+    replay = bus.start_replay("fix")
+    bus.lead()
+    live = Stream(bus, "m")
+    while bus.group.sending.catch_up.rests_until is None:
+        bus.now = max(bus.now, bus.leader.tick())
+        bus.leader.tick()
+        bus.run()
+    bus.leader.grant(live.session, 0)
+    replayed = Stream(bus, "m", replay=replay)
+    replayed.session.holder.share.is_handler = True
+    bus.advance(0.9)
+    assert replayed.got == 0
+    bus.advance(0.2)
+    assert replayed.got == 1
 
 
 def test_a_finished_replay_does_not_stay_in_memory_while_live_records_use_the_rate():

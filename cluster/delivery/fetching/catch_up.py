@@ -20,12 +20,14 @@ class CatchUp:
 
     Attributes:
         rests_until: when the cursors may go on, or None if they may now.
+        awaited_until: until when retries and a named replay wait for the cursors, or None if they do not.
+            Only the first rest begins that wait.
     """
 
     def __init__(self, per_step: int) -> None:
         self.rests_until: float | None = None
-        #: The first rest sets this time. The first fetch that ends without a rest sets it to 0 for good.
-        self._awaited_until: float | None = None
+        self.awaited_until: float | None = None
+        self._has_rested = False
         self._per_step = per_step
         self._passed = 0
 
@@ -34,22 +36,27 @@ class CatchUp:
         self._passed += records
         if self._passed > self._per_step:
             self.rests_until, self._passed = now + self._passed * _SECONDS_PER_RECORD, 0
-            if self._awaited_until is None:
-                self._awaited_until = now + _MOST_AWAITED
+            if not self._has_rested:
+                self._has_rested, self.awaited_until = True, now + _MOST_AWAITED
 
-    def is_awaited(self, now: float) -> bool:
+    @property
+    def is_awaited(self) -> bool:
         """Tell whether retries and a named replay should still wait for the cursors.
 
         A lone worker that keeps crashing causes one load after another. If nothing waited, that worker would
         only ever get the retries of the first partitions, or the records of the replay.
         """
-        return now < (self._awaited_until or 0.0)
+        return self.awaited_until is not None
 
-    def end_fetch(self) -> bool:
-        """Note the end of a fetch, and tell whether that has ended the wait for the cursors."""
-        if not self._awaited_until or self.rests_until is not None:
+    def end_wait(self, now: float, *, has_fetched: bool) -> bool:
+        """End the wait for the cursors if it is over, and tell whether a replay must now fetch again.
+
+        The wait is over when its time has run out, or when a fetch has moved the cursors without a rest.
+        """
+        has_caught_up = has_fetched and self.rests_until is None
+        if self.awaited_until is None or (now < self.awaited_until and not has_caught_up):
             return False
-        self._awaited_until = 0.0
+        self.awaited_until = None
         return True
 
     def end_rest(self, now: float) -> bool:

@@ -159,7 +159,7 @@ class Selection:
 
     def _awaits_cursors(self, flows: Sequence[Flow]) -> bool:
         """Tell whether retries wait, because older ones may lie ahead of a cursor after a load."""
-        return self._group.catch_up.is_awaited(self._draft.now) and any(flow.hides_suspects for flow in flows)
+        return self._group.catch_up.is_awaited and any(flow.hides_suspects for flow in flows)
 
     def _may_starve_others(self) -> bool:
         """Tell whether a stalled worker's retry could take a free slot from the records that it gave back.

@@ -276,6 +276,23 @@ def test_the_oldest_retry_goes_first_after_a_load(oldest, ordering):
     assert [partition for _, partition, _ in a.handed] == [oldest]
 
 
+def test_the_oldest_retry_goes_first_although_the_group_is_paused_during_a_rest():
+    world, a = failed(records=3, partitions=4, kind=RETRY, delay_ms=1_000)
+    world.advance(1.5)
+    for place in list(a.handed):
+        a.nack(place, RETRY, delay_ms=1_000 if place[1] == 3 else 2_000)
+    world.settle_down()
+    a.start["credits"] = 1
+    begin_load(world, a)
+    end_load(world)
+    assert world.group.is_catching_up
+    pause(world)
+    world.advance(0.1)
+    pause(world, paused=False)
+    world.advance(0.1)
+    assert [partition for _, partition, _ in a.handed] == [3]
+
+
 def test_retries_do_not_wait_long_for_the_cursors_of_a_busy_member():
     settings = replace(SLOW, step_pause=0.001)
     world, a = failed(records=3, partitions=32, settings=settings, kind=RETRY, delay_ms=1_000)

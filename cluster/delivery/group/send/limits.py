@@ -45,7 +45,7 @@ class GroupLimits:
         self._shared.groups[state.name] = self._wake_freed
         if not self._is_replay:
             self._shared.awaits_live_members = lambda: not state.defined or state.gathering
-            self._shared.awaits_live_cursors = lambda: catch_up.is_awaited(self._shared.now)
+            self._shared.awaits_live_cursors = lambda: catch_up.is_awaited
 
     @property
     def _rates(self) -> tuple[Limiter, ...]:

@@ -234,8 +234,6 @@ class Sending:
             # So does a member of a paused group, whose turn comes from the records that it has given back.
             keeps_turn = session.holder.linger_until is not None or self._state.limits.is_paused
             self.limits.end_fetch(session, now, keeps_turn=keeps_turn)
-            if self.catch_up.end_fetch():
-                self.limits.note_caught_up()
 
     def _allowance(self, session: Session, now: float) -> int:
         """Return how many records a member may be sent now."""
@@ -270,6 +268,8 @@ class Sending:
             self._state.partitions.rest()
             if self._flow_events:
                 self._take_flow_events(reader, now)
+        if self.catch_up.end_wait(now, has_fetched=True):
+            self.limits.note_caught_up()
         return self._end_fetch(session, fetched, now)
 
     def _end_fetch(self, session: Session, fetched: Fetched | None, now: float) -> Fetched | None:
