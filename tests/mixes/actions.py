@@ -203,6 +203,9 @@ class Operator:
             await self._bus.advance(RESTART / 2)
             # A worker that has crashed meanwhile will be started again, and must be stopped too.
             waits_until = max([waits_until, *(at + RESTART for at in self._history.times_of("crash"))])
+            if self._history.loads.under_way:
+                # A member that ended without leaving counts until 1.5 s after the load.
+                waits_until = self._bus.clock.time() + RESTART
         if self.has_replay:
             await self.cancel_replay()
         self._note("delete_group")
@@ -272,7 +275,8 @@ class Operator:
         return False
 
     async def erase(self):
-        victim = self._rng.choice([it for it in self._history.items if it.key and not it.is_old])
+        read = [it for it in self._history.items if it.key and not it.is_old and it.kind != "excluded"]
+        victim = self._rng.choice(read)
         items = [it for it in self._history.items if (it.topic, it.key) == (victim.topic, victim.key)]
         async with self._in_load("erase"):
             await self._remove("erase", items)
