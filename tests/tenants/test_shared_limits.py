@@ -15,8 +15,8 @@ from tests.support.scheduler_kit import unpack
 class Bus(World):
     """Has a group that has settled its records, and runs the woken streams in the order of their waking."""
 
-    def __init__(self, records, settings=None):
-        super().__init__({"t": 1}, settings=settings)
+    def __init__(self, records, partitions=1, settings=None):
+        super().__init__({"t": partitions}, settings=settings)
         self.woken, self.fetches, self.records = deque(), 0, records
         self.limit()
         self.publish("t", 0, *[b"a"] * records)
@@ -26,7 +26,8 @@ class Bus(World):
         self.define(ordering=bus_pb2.ORDERING_NONE, ack_timeout_ms=600_000, **limits)
 
     def start_replay(self, name, rate=0):
-        window = {"topic_id": self.topics["t"], "starts": [0], "ends": [self.records]}
+        others = [0] * (self.counts["t"] - 1)
+        window = {"topic_id": self.topics["t"], "starts": [0, *others], "ends": [self.records, *others]}
         start = {"name": name, "definition": {"group": GROUP, "rate": rate}, "windows": [window]}
         self.do(encode_op(log_pb2.Op(start_replay=start)))
         self.leader.changed([GROUP], self.index)
@@ -119,9 +120,10 @@ def test_live_records_get_their_turn_although_the_replay_that_set_the_timer_is_d
 
 
 def test_a_replay_waits_only_a_second_for_the_cursors_of_a_live_stream_that_takes_nothing():
-    bus = Bus(1, DeliverySettings(retries_per_step=2))
+    bus = Bus(1, partitions=2, settings=DeliverySettings(retries_per_step=2))
     bus.limit(max_lease_ms=600_000)
-    bus.publish("t", 0, *[b"a"] * 9)
+    for partition in range(2):
+        bus.publish("t", partition, *[b"a"] * 9)
     parker = Client(bus, "parker")
     bus.advance(2)
     while parker.pump():
@@ -129,14 +131,16 @@ def test_a_replay_waits_only_a_second_for_the_cursors_of_a_live_stream_that_take
     for place in list(parker.handed):
         parker.nack(place, bus_pb2.NACK_KIND_PARK)
     bus.settle_down()
-    assert len(bus.retries()) == 9
+    assert len(bus.retries("t", 0)) == len(bus.retries("t", 1)) == 9
     replay = bus.start_replay("fix")
     bus.lead()
     live = Stream(bus, "m")
-    while bus.group.sending.catch_up.rests_until is None:
+    for _ in range(100):
         bus.now = max(bus.now, bus.leader.tick())
         bus.leader.tick()
         bus.run()
+        if bus.group.sending.catch_up.is_awaited:
+            break
     bus.leader.grant(live.session, 0)
     replayed = Stream(bus, "m", replay=replay)
     replayed.session.holder.share.is_handler = True

@@ -6,6 +6,10 @@ longer than loading the record, so a group passes only some of them at a time, a
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+from holdfast.cluster.delivery.partition.flow import Flow
+
 #: A step and its rest take this many seconds for each failed record, of which the work takes most.
 _SECONDS_PER_RECORD = 16e-6
 #: Retries wait for the cursors at most this many seconds, because cursors move only when a member fetches.
@@ -48,13 +52,16 @@ class CatchUp:
         """
         return self.awaited_until is not None
 
-    def end_wait(self, now: float, *, has_fetched: bool) -> bool:
-        """End the wait for the cursors if it is over, and tell whether a replay must now fetch again.
+    def end_fetch(self, flows: Iterable[Flow]) -> bool:
+        """End the wait if a fetch has left no failed record ahead of a cursor, and tell whether it has."""
+        if not self.is_awaited or self.rests_until is not None or any(flow.hides_suspects for flow in flows):
+            return False
+        self.awaited_until = None
+        return True
 
-        The wait is over when its time has run out, or when a fetch has moved the cursors without a rest.
-        """
-        has_caught_up = has_fetched and self.rests_until is None
-        if self.awaited_until is None or (now < self.awaited_until and not has_caught_up):
+    def end_wait(self, now: float) -> bool:
+        """End a wait whose time is over, and tell whether there was one. A replay must then fetch again."""
+        if self.awaited_until is None or now < self.awaited_until:
             return False
         self.awaited_until = None
         return True

@@ -6,11 +6,13 @@ import random
 import weakref
 from collections import Counter
 from dataclasses import replace
+from unittest.mock import patch
 
 import msgspec
 import pytest
 
 from holdfast.cluster.delivery.group.reports.in_flight import count_in_flight
+from holdfast.cluster.delivery.group.send import sending
 from holdfast.cluster.delivery.group.shared import leftovers
 from holdfast.cluster.delivery.partition.retrying import Retrying
 from holdfast.cluster.delivery.settings import DeliverySettings
@@ -261,9 +263,8 @@ def test_a_retry_that_is_due_later_wakes_its_group_after_a_load():
     assert len(a.handed) == 24
 
 
-@pytest.mark.parametrize("ordering", [KEY, NONE])
-@pytest.mark.parametrize("oldest", range(4))
-def test_the_oldest_retry_goes_first_after_a_load(oldest, ordering):
+def loaded_with_oldest_retry(oldest, ordering=KEY):
+    """Return a member with one credit, just after the load of retries whose oldest lie in this partition."""
     world, a = failed(records=3, partitions=4, kind=RETRY, delay_ms=1_000, ordering=ordering)
     world.advance(1.5)
     for place in list(a.handed):
@@ -272,23 +273,33 @@ def test_the_oldest_retry_goes_first_after_a_load(oldest, ordering):
     a.start["credits"] = 1
     begin_load(world, a)
     end_load(world)
+    return world, a
+
+
+@pytest.mark.parametrize("ordering", [KEY, NONE])
+@pytest.mark.parametrize("oldest", range(4))
+def test_the_oldest_retry_goes_first_after_a_load(oldest, ordering):
+    world, a = loaded_with_oldest_retry(oldest, ordering)
     world.advance(0.1)
     assert [partition for _, partition, _ in a.handed] == [oldest]
 
 
 def test_the_oldest_retry_goes_first_although_the_group_is_paused_during_a_rest():
-    world, a = failed(records=3, partitions=4, kind=RETRY, delay_ms=1_000)
-    world.advance(1.5)
-    for place in list(a.handed):
-        a.nack(place, RETRY, delay_ms=1_000 if place[1] == 3 else 2_000)
-    world.settle_down()
-    a.start["credits"] = 1
-    begin_load(world, a)
-    end_load(world)
+    world, a = loaded_with_oldest_retry(3)
     assert world.group.is_catching_up
     pause(world)
     world.advance(0.1)
     pause(world, paused=False)
+    world.advance(0.1)
+    assert [partition for _, partition, _ in a.handed] == [3]
+
+
+def test_the_oldest_retry_goes_first_although_a_fetch_has_moved_no_cursor():
+    world, a = loaded_with_oldest_retry(3)
+    assert world.group.is_catching_up
+    # The scheduler returns at once, for example while the member runs a lone suspect.
+    with patch.object(sending, "next_delivery", return_value=None):
+        world.advance(0.1)
     world.advance(0.1)
     assert [partition for _, partition, _ in a.handed] == [3]
 

@@ -268,7 +268,7 @@ class Sending:
             self._state.partitions.rest()
             if self._flow_events:
                 self._take_flow_events(reader, now)
-        if self.catch_up.end_wait(now, has_fetched=True):
+        if self.catch_up.end_fetch(it.flow for it in self._state.partitions.busy.values()):
             self.limits.note_caught_up()
         return self._end_fetch(session, fetched, now)
 
