@@ -275,8 +275,11 @@ class Operator:
         return False
 
     async def erase(self):
-        read = [it for it in self._history.items if it.key and not it.is_old and it.kind != "excluded"]
-        victim = self._rng.choice(read)
+        victims = [it for it in self._history.items if it.key and not it.is_old]
+        if self._mix.has("tiny_steps"):
+            # An erase in a topic that the group excludes would not concern the load.
+            victims = [it for it in victims if it.kind != "excluded"]
+        victim = self._rng.choice(victims)
         items = [it for it in self._history.items if (it.topic, it.key) == (victim.topic, victim.key)]
         async with self._in_load("erase"):
             await self._remove("erase", items)

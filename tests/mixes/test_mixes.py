@@ -185,7 +185,7 @@ FOUND = {
     "retry=endless timeout fatal prune prune_every=30 max_lease=30 where rate_limit=15/m on_replay=run "
     "replay.start=cut fails_slowly kills parked fatal_error leader_dies=before tiny_steps start_replay "
     "seek_group=undone recall=withdraw deploy change_leader",
-    "a group is deleted during a load": "720015 semantics=exactly_once ordering=partition batch=30 "
+    "a load delays a group's deletion": "720015 semantics=exactly_once ordering=partition batch=30 "
     "prefetch=120 decode classify max_lease=30 on_replay=run flaky fails_slowly hangs kills rejected parked "
     "fatal_error ignores_cancel=hangs leader_dies=before tiny_steps start_replay delete_group discard_record "
     "resolve_records restore_parked=discard pause_group recall=filter keeps=pausing",
