@@ -10,11 +10,13 @@ class Accepted(NamedTuple):
 
     Attributes:
         kind: "addition" is for a test that lists all public names, and so fails on each new one.
-        reason: what has changed. For a correction, these are the words of the changelog.
+            "known fault" is for a test that fails only in some runs, and does so on the last release too.
+        reason: what has changed. For a correction, these are the words of the changelog. For a known fault,
+            they are those of the manual.
         message: a part of the failure's message, so that the entry hides no other failure.
     """
 
-    kind: Literal["wording", "correction", "addition"]
+    kind: Literal["wording", "correction", "addition", "known fault"]
     reason: str
     message: str
 
@@ -31,5 +33,11 @@ ACCEPTED: dict[str, Accepted] = {
     ),
     "tests/testbus/test_every_call.py::test_every_public_call_of_the_client_works": Accepted(
         "addition", "`Client.failed_places` is new.", "{'failed_places'} == set()"
+    ),
+    # Today's version of this test avoids the fault, and so checks the same rollback in every run.
+    "tests/database/e2e/test_service.py::test_a_service_of_release_0_9_switches_and_rolls_back": Accepted(
+        "known fault",
+        "a busy worker can keep all keys while another worker is idle",
+        "handler __main__.book and shop.book_batch_async of member",
     ),
 }

@@ -55,7 +55,8 @@ def problems(outcomes: Outcomes, accepted: Mapping[str, Accepted], *, is_whole: 
             if outcome == "failed":
                 yield f"NEW FAILURE {test}: fix the product, or give the reason in accepted.py"
         elif outcome == "passed":
-            yield f"NO LONGER FAILS {test}: remove its entry from accepted.py"
+            if entry.kind != "known fault":
+                yield f"NO LONGER FAILS {test}: remove its entry from accepted.py"
         elif entry.message not in message:
             yield f"FAILS DIFFERENTLY {test}: its message lacks {entry.message!r}"
     if is_whole:

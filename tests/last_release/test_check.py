@@ -109,6 +109,23 @@ def test_only_the_listed_failures_are_accepted(outcomes, is_whole, verdicts):
     assert [line.partition(":")[0] for line in found] == verdicts
 
 
+@pytest.mark.parametrize(
+    ("outcome", "verdicts"),
+    [(("passed", ""), []), (("failed", "old words"), []), (("failed", "other"), ["FAILS DIFFERENTLY known"])],
+)
+def test_a_known_fault_may_pass_but_not_fail_differently(outcome, verdicts):
+    accepted = {"known": Accepted("known fault", "why", "old words")}
+    found = check.problems({"known": outcome}, accepted, is_whole=True)
+    assert [line.partition(":")[0] for line in found] == verdicts
+
+
+def test_the_manual_names_each_accepted_fault():
+    faults = (check.ROOT / "docs/reference/limits.md").read_text().partition("## Known faults")[2]
+    for entry in ACCEPTED.values():
+        if entry.kind == "known fault":
+            assert entry.reason in faults
+
+
 def test_the_changelog_names_each_accepted_correction():
     changelog = (check.ROOT / "CHANGELOG.md").read_text()
     before = (released.source(released.LAST_RELEASE) / "CHANGELOG.md").read_text()
