@@ -1,5 +1,6 @@
 """A user's code passes strict mypy, which also finds the usual mistakes with a ``Database``."""
 
+import os
 import re
 from pathlib import Path
 
@@ -46,7 +47,8 @@ def test_strict_mypy_reports_only_the_mistakes(tmp_path):
     assert "worker.py" in files
     for name, text in (files | {"sample.py": SAMPLE}).items():
         (tmp_path / name).write_text(text)
-    config = ["--config-file", str(ROOT / "pyproject.toml"), "--cache-dir", str(ROOT / ".mypy_cache")]
+    cache = os.environ.get("MYPY_CACHE_DIR", str(ROOT / ".mypy_cache"))
+    config = ["--config-file", str(ROOT / "pyproject.toml"), "--cache-dir", cache]
     told, trouble, _ = mypy.run([*config, "--strict", *map(str, tmp_path.glob("*.py"))])
     wrong = {("sample", str(n)) for n, line in enumerate(SAMPLE.splitlines(), 1) if "# wrong" in line}
     assert set(re.findall(r"(\w+)\.py:(\d+): error", told)) == wrong, told + trouble

@@ -141,5 +141,6 @@ def run_with(requirements, tests, folder):
     subprocess.run(
         [*INSTALL, "--no-deps", "--only-binary=:all:", "--target", folder, *requirements.split()], check=True
     )
-    environment = os.environ | {"PYTHONPATH": str(folder)}
+    # In a shared cache, a mypy that runs at the same time would mix the types of two versions of a package.
+    environment = os.environ | {"PYTHONPATH": str(folder), "MYPY_CACHE_DIR": str(folder / ".mypy_cache")}
     subprocess.run([sys.executable, "-m", "pytest", "-q", *tests], cwd=ROOT, env=environment, check=True)
