@@ -26,7 +26,7 @@ def main() -> int:
     if problems := list(check.problems(outcomes, ACCEPTED, is_whole=not further)):
         print(*problems, "The check has failed. Its files are in tests/last_release.", sep="\n")
         return 1
-    for test in sorted(test for test, (outcome, _) in outcomes.items() if outcome == "failed"):
+    for test in sorted(test for test, (outcome, *_) in outcomes.items() if outcome == "failed"):
         print(f"ACCEPTED FAILURE {test} ({ACCEPTED[test].kind}): {ACCEPTED[test].reason}")
     print(f"The check has passed, with {len(outcomes)} tests of {released.LAST_RELEASE}.")
     return 0

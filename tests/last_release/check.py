@@ -20,7 +20,7 @@ _PRODUCT = ("holdfast", "chaos", "cluster", "rpc", "storage")
 _PLUGIN = "last_release_plugin"
 _FINISHED = (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.NO_TESTS_COLLECTED)
 
-#: Maps a test's ID to "passed", "skipped" or "failed", and to the message.
+#: Maps a test's ID to "passed", "skipped" or "failed", the message, and the functions that have failed.
 Outcomes = Mapping[str, Sequence[str]]
 
 
@@ -49,7 +49,7 @@ def _require_todays_product(folder: Path) -> None:
 
 def problems(outcomes: Outcomes, accepted: Mapping[str, Accepted], *, is_whole: bool) -> Iterator[str]:
     """Yield a line for each failure that is not accepted, and for each entry that accepts no failure."""
-    for test, (outcome, message) in outcomes.items():
+    for test, (outcome, message, *calls) in outcomes.items():
         entry = accepted.get(test)
         if entry is None:
             if outcome == "failed":
@@ -59,6 +59,8 @@ def problems(outcomes: Outcomes, accepted: Mapping[str, Accepted], *, is_whole: 
                 yield f"NO LONGER FAILS {test}: remove its entry from accepted.py"
         elif entry.message not in message:
             yield f"FAILS DIFFERENTLY {test}: its message lacks {entry.message!r}"
+        elif entry.call is not None and entry.call not in calls:
+            yield f"FAILS DIFFERENTLY {test}: it did not fail in {entry.call}"
     if is_whole:
         for test in sorted(accepted.keys() - outcomes.keys()):
             yield f"NOT RUN {test}: remove its entry from accepted.py"

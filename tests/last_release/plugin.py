@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Generator
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,17 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(_Choice(config.rootpath))
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(_Recorder(config.rootpath / OUTCOMES_FILE))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Add to a report the functions of the tests that its exception has passed through."""
+    report = yield
+    tests, frames = item.config.rootpath / "tests", call.excinfo.traceback if call.excinfo else ()
+    report.calls = [frame.name for frame in frames if Path(frame.path).is_relative_to(tests)]
+    return report
 
 
 class _Choice:
@@ -41,12 +53,13 @@ class _Recorder:
 
     def __init__(self, file: Path) -> None:
         self._file = file
-        self._outcomes: dict[str, tuple[str, str]] = {}
+        self._outcomes: dict[str, tuple[str, ...]] = {}
 
     def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
         if report.failed:
             crash = getattr(report.longrepr, "reprcrash", None)
-            self._outcomes[report.nodeid] = "failed", crash.message if crash else report.longreprtext
+            message = crash.message if crash else report.longreprtext
+            self._outcomes[report.nodeid] = "failed", message, *getattr(report, "calls", ())
         elif isinstance(report.longrepr, tuple):
             self._outcomes.setdefault(
                 report.nodeid, ("skipped", report.longrepr[2].removeprefix("Skipped: "))

@@ -80,8 +80,8 @@ def test_old_tests_and_their_programs_get_todays_product(release, tmp_path, monk
     assert "cannot import name 'gone'" in message
     assert outcomes == {
         f"{FILE}::test_product": ["passed", ""],
-        f"{FILE}::test_broken": ["failed", "ValueError: changed"],
-        f"{FILE}::test_broken_end": ["failed", "ValueError: changed"],
+        f"{FILE}::test_broken": ["failed", "ValueError: changed", "test_broken"],
+        f"{FILE}::test_broken_end": ["failed", "ValueError: changed", "test_broken"],
         f"{FILE}::test_skipped": ["skipped", "no server"],
     }
 
@@ -111,10 +111,15 @@ def test_only_the_listed_failures_are_accepted(outcomes, is_whole, verdicts):
 
 @pytest.mark.parametrize(
     ("outcome", "verdicts"),
-    [(("passed", ""), []), (("failed", "old words"), []), (("failed", "other"), ["FAILS DIFFERENTLY known"])],
+    [
+        (("passed", ""), []),
+        (("failed", "old words", "test_it", "wait"), []),
+        (("failed", "other", "test_it", "wait"), ["FAILS DIFFERENTLY known"]),
+        (("failed", "old words", "test_it", "finish"), ["FAILS DIFFERENTLY known"]),
+    ],
 )
 def test_a_known_fault_may_pass_but_not_fail_differently(outcome, verdicts):
-    accepted = {"known": Accepted("known fault", "why", "old words")}
+    accepted = {"known": Accepted("known fault", "why", "old words", call="wait")}
     found = check.problems({"known": outcome}, accepted, is_whole=True)
     assert [line.partition(":")[0] for line in found] == verdicts
 
