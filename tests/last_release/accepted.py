@@ -14,13 +14,13 @@ class Accepted(NamedTuple):
         reason: what has changed. For a correction, these are the words of the changelog. For a known fault,
             they are those of the manual.
         message: a part of the failure's message, so that the entry hides no other failure.
-        call: a function of the tests in which the failure must arise, if the message alone is too wide.
+        last_calls: the tests' functions with which the traceback must end, if the message alone is too wide.
     """
 
     kind: Literal["wording", "correction", "addition", "known fault"]
     reason: str
     message: str
-    call: str | None = None
+    last_calls: tuple[str, ...] = ()
 
 
 ACCEPTED: dict[str, Accepted] = {
@@ -41,6 +41,6 @@ ACCEPTED: dict[str, Accepted] = {
         "known fault",
         "a busy worker can keep all keys while another worker is idle",
         "handler __main__.book and shop.book_batch_async of member",
-        call="until_booked_by",
+        last_calls=("until_booked_by", "until", "eventually_sync"),
     ),
 }

@@ -59,8 +59,8 @@ def problems(outcomes: Outcomes, accepted: Mapping[str, Accepted], *, is_whole: 
                 yield f"NO LONGER FAILS {test}: remove its entry from accepted.py"
         elif entry.message not in message:
             yield f"FAILS DIFFERENTLY {test}: its message lacks {entry.message!r}"
-        elif entry.call is not None and entry.call not in calls:
-            yield f"FAILS DIFFERENTLY {test}: it did not fail in {entry.call}"
+        elif entry.last_calls and tuple(calls[-len(entry.last_calls) :]) != entry.last_calls:
+            yield f"FAILS DIFFERENTLY {test}: its traceback does not end with {', '.join(entry.last_calls)}"
     if is_whole:
         for test in sorted(accepted.keys() - outcomes.keys()):
             yield f"NOT RUN {test}: remove its entry from accepted.py"

@@ -116,10 +116,11 @@ def test_only_the_listed_failures_are_accepted(outcomes, is_whole, verdicts):
         (("failed", "old words", "test_it", "wait"), []),
         (("failed", "other", "test_it", "wait"), ["FAILS DIFFERENTLY known"]),
         (("failed", "old words", "test_it", "finish"), ["FAILS DIFFERENTLY known"]),
+        (("failed", "old words", "test_it", "wait", "inner_wait"), ["FAILS DIFFERENTLY known"]),
     ],
 )
 def test_a_known_fault_may_pass_but_not_fail_differently(outcome, verdicts):
-    accepted = {"known": Accepted("known fault", "why", "old words", call="wait")}
+    accepted = {"known": Accepted("known fault", "why", "old words", last_calls=("wait",))}
     found = check.problems({"known": outcome}, accepted, is_whole=True)
     assert [line.partition(":")[0] for line in found] == verdicts
 
