@@ -226,6 +226,18 @@ async def test_a_healthy_record_gets_a_turn_while_an_endless_retry_hangs_in_each
     assert await violations(text) == []
 
 
+@pytest.mark.release
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="a known fault: docs/reference/limits.md")
+async def test_a_record_that_kills_workers_keeps_its_tenants_concurrency_after_a_long_backoff():
+    text = (
+        "5974745560043 patterns start=latest ordering=none batch=30 decode where fair_by=tenant "
+        "tenant_rate=10/m tenant_concurrency=1 on_replay=run workers=2 replay.where replay.rate=0.125 flaky "
+        "kills parked filter_error leader_dies=after start_replay pause_replay seek_group=back delete_group "
+        "discard_record restore_parked=discard recall=filter keeps=cancelling"
+    )
+    assert await violations(text) == []
+
+
 @pytest.mark.parametrize("wait", ["", "max_wait=2"], ids=["without max_wait", "with max_wait"])
 async def test_a_backlog_drains_in_time_although_its_tenant_may_not_fill_a_batch(wait):
     text = f"1 ordering=none batch=4 {wait} fair_by=tenant tenant_concurrency=1 keeps=cancelling"

@@ -299,6 +299,17 @@ def test_suspects_keep_the_concurrency_of_their_tenant():
     assert work(group, group.start(**start)) == [2] * 4
 
 
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="a known fault: docs/reference/limits.md")
+@pytest.mark.parametrize("limit", ["tenant_concurrency", "tenant_rate"])
+def test_a_suspect_that_runs_alone_keeps_the_limits_of_its_tenant_long_after_the_crash(limit):
+    group = Group(records=1, attempts=20, fair_by="tenant", **{limit: 1})
+    for _ in range(3):
+        group.lose(group.start())
+    group.world.publish("t", 0, b"healthy")
+    group.world.advance(60)
+    assert sum(len(group.start().handed) for _ in range(2)) == 1
+
+
 @pytest.mark.parametrize(("downtime", "first"), [(60, 1), (200, 0)])
 def test_a_record_that_keeps_killing_workers_yields_to_others_for_a_while(downtime, first):
     group = Group(records=1, attempts=20)
