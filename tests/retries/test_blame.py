@@ -290,6 +290,45 @@ def test_idle_members_share_the_suspects_that_run_alone():
     assert [len(group.start(**WORKER).handed) for _ in range(3)] == [1, 1, 1]
 
 
+def test_a_suspect_does_not_wait_for_a_reserved_member_that_has_fallen_silent():
+    group = Group(records=1, attempts=20)
+    world, reserved = group.world, group.start(credits=1)
+    world.publish("t", 0, b"suspect")
+    for _ in range(2):
+        reserved.beat()
+        group.lose(group.start(credits=1))
+    world.leader.credit(reserved.session, 5)
+    world.settle_down()
+    assert world.group.sending.search.aside is reserved.session.holder
+    world.advance(6)
+    assert list(group.start().handed) == [("t", 0, 1)]
+
+
+def test_a_suspect_does_not_wait_for_a_reserved_member_that_reads_another_topic():
+    world, names = World({"t": 1, "u": 1}), count()
+    world.define(topics=["t", "u"], ordering=NONE)
+
+    def start(topic, **start):
+        wanted = definition(topics=[topic], ordering=NONE)
+        member = Client(world, f"m{next(names)}", definition=wanted, **EARLIER_WORKER, **start)
+        world.settle_down()
+        return member
+
+    world.publish("t", 0, b"suspect")
+    world.publish("u", 0, b"suspect")
+    for topic in "tutu":
+        start(topic).disconnect()
+        world.advance(2)
+    other, reserved = start("u", credits=0), start("t")
+    assert world.group.sending.search.aside is reserved.session.holder
+    reserved.ack(A)
+    world.leader.credit(other.session, 1)
+    # This fetch finds that the topic of the reserved member is idle, so that member fetches no more.
+    other.pump()
+    world.settle_down()
+    assert list(other.handed) == [("u", 0, 0)]
+
+
 def test_suspects_keep_the_concurrency_of_their_tenant():
     group = Group(records=0, fair_by="tenant", tenant_concurrency=2)
     group.world.publish("t", 0, *[b"x"] * 8)

@@ -109,7 +109,7 @@ def _choose(
     rests = holder.suspect_turns.rests(now, resumes=holder.share.has_paused)
     suspected = selection.with_suspects(failing)
     alone = search.alone(suspected, holder, stamp_us, int(rests)) if suspected else []
-    if search.stands_aside(holder, alone):
+    if search.stands_aside(holder, alone, group.flows_of):
         if holder.in_flight:
             return None
         if (fetched := selection.suspects(alone)) is not None:

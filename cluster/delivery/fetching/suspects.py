@@ -7,7 +7,7 @@ has been settled, the wider suspects of earlier losses are probably healthy, and
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
 from typing import NamedTuple
@@ -133,10 +133,13 @@ class SuspectSearch:
             if (following := self.next_of(it.flow, holder, stamp_us, 2)) and following != it:
                 heappush(heap, following)
 
-    def stands_aside(self, holder: Holder, suspects: Sequence[Suspect]) -> bool:
+    def stands_aside(
+        self, holder: Holder, suspects: Sequence[Suspect], flows_of: Callable[[Holder], Sequence[Flow]]
+    ) -> bool:
         """Tell whether a member is reserved for one of these suspects, and reserve it if no other is.
 
         A reserved member is sent nothing until it has no records in flight. An idle member may replace it.
+        Once it is empty, any member replaces it if it can take none of these suspects.
         """
         aside = self.aside
         if not suspects:
@@ -149,7 +152,9 @@ class SuspectSearch:
             # The reserved member is running a suspect alone. A suspect of width 0 must wait for that member,
             # because such suspects are likely to crash workers, and should not crash several at once.
             self.aside = holder if suspects[0].width else aside
-        elif not holder.in_flight if aside.in_flight else aside.credits <= 0:
+        elif aside.in_flight:
+            self.aside = aside if holder.in_flight else holder
+        elif aside.credits <= 0 or {it.flow for it in suspects}.isdisjoint(flows_of(aside)):
             self.aside = holder
         return self.aside is holder
 

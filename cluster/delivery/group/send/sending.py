@@ -153,7 +153,9 @@ class Sending:
     def flows_of(self, holder: Holder) -> Sequence[Flow]:
         """Return the busy flows that a member may be sent records of, except those being handed over."""
         session = self._by_holder.get(holder)
-        return [] if session is None else self._open_to(session, self._state.partitions.busy)
+        if session is None or not session.accepts_records:
+            return []
+        return self._open_to(session, self._state.partitions.busy)
 
     def _open_to(self, session: Session, partitions: Mapping[PartitionKey, GroupPartition]) -> Sequence[Flow]:
         state, holder = self._state, session.holder
