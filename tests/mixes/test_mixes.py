@@ -16,6 +16,8 @@ from .rounds import Rounds
 from .run import run
 from .table import IN_LOADS
 
+KNOWN_FAULT = "a known fault: docs/reference/limits.md"
+
 #: These mixes have broken a promise, or show a planted bug.
 FOUND = {
     "retries take the rate": "1 ordering=key concurrency=4 rate_limit=15/m retry=endless fails",
@@ -226,8 +228,32 @@ async def test_a_healthy_record_gets_a_turn_while_an_endless_retry_hangs_in_each
     assert await violations(text) == []
 
 
+def shows_only_the_known_fault(mix, violations):
+    """Tell whether each violation is one call too many for a tenant, by a record that kills workers.
+
+    A violation does not say whether that record ran alone. So ``tests/retries/test_blame.py`` checks the
+    limit for suspects that run beside others.
+    """
+    excess = f"tenant_concurrency: {mix.get('tenant_concurrency', 0) + 1} ran with kills record "
+    return all(it.startswith(excess) for it in violations)
+
+
+@pytest.mark.parametrize(
+    ("other", "is_known"),
+    [
+        ("tenant_concurrency: 2 ran with kills record 2", True),
+        ("tenant_concurrency: 3 ran with kills record 2", False),
+        ("tenant_concurrency: 2 ran with healthy record 2", False),
+        ("crashes: one record caused 9", False),
+    ],
+)
+def test_the_known_fault_hides_no_other_violation(other, is_known):
+    found = ["tenant_concurrency: 2 ran with kills record 1", other]
+    assert shows_only_the_known_fault(Mix.parse("1 tenant_concurrency=1 kills"), found) == is_known
+
+
 @pytest.mark.release
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="a known fault: docs/reference/limits.md")
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason=KNOWN_FAULT)
 async def test_a_record_that_kills_workers_keeps_its_tenants_concurrency_after_a_long_backoff():
     text = (
         "5974745560043 patterns start=latest ordering=none batch=30 decode where fair_by=tenant "
@@ -251,13 +277,18 @@ async def test_a_backlog_drains_in_time_although_its_tenant_may_not_fill_a_batch
     ids=["most", "all"],
 )
 async def test_pairs_of_choices_keep_the_promises(share, most_rounds):
-    rounds = Rounds(SEED)
+    rounds, known = Rounds(SEED), []
     for _ in range(most_rounds):
         history = await rounds.next()
-        assert not history.violations, f'to see its calls: python -m tests.mixes "{history.mix}"'
+        if history.violations:
+            command = f'python -m tests.mixes "{history.mix}"'
+            assert shows_only_the_known_fault(history.mix, history.violations), f"to see its calls: {command}"
+            known.append(command)
         if rounds.share >= share:
-            return
-    pytest.fail(f"these pairs never took effect: {sorted(rounds.missing)[:20]}")
+            break
+    assert rounds.share >= share, f"these pairs never took effect: {sorted(rounds.missing)[:20]}"
+    if known:
+        pytest.xfail(f"{KNOWN_FAULT}; to see its calls: {'; '.join(known)}")
 
 
 @pytest.mark.parametrize(
