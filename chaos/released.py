@@ -12,34 +12,36 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-#: The first release: its clients, wire and data are kept working.
+#: The last release. Its programs, clients and brokers keep working beside those of this checkout.
+LAST_RELEASE = "61517818"
+
+# Of the earlier releases, only the data keeps working. Tests run them to write that data.
+#: Release 0.1.
 FIRST_RELEASE = "d3debdc"
 #: The last commit whose newest feature level is 2.
 SECOND_LEVEL = "da7ed9b"
-#: Release 0.3, whose newest feature level is 3: its clients, wire and data are kept working.
+#: Release 0.3.
 THIRD_LEVEL = "644e557"
-#: Release 0.4, whose newest feature level is 4: its clients, wire and data are kept working.
+#: Release 0.4.
 FOURTH_LEVEL = "486508cd"
-#: Release 0.5, whose newest feature level is 5: its clients, wire and data are kept working.
+#: Release 0.5.
 FIFTH_LEVEL = "9168d8a7"
-#: Release 0.6, whose newest feature level is 6: its clients, wire and data are kept working.
+#: Release 0.6.
 SIXTH_LEVEL = "3838263c"
-#: Release 0.7, whose newest feature level is 7: its clients, wire and data are kept working.
+#: Release 0.7.
 SEVENTH_LEVEL = "7b39e066"
-#: Release 0.8, whose newest feature level is 8: its clients, wire and data are kept working.
+#: Release 0.8.
 EIGHTH_LEVEL = "c0dd8219"
-#: Release 0.9, whose newest feature level is 9: its clients, wire and data are kept working.
+#: Release 0.9.
 NINTH_LEVEL = "89f10962"
-#: Release 1.0, whose newest feature level is 9 too: its clients, wire and data are kept working.
+#: Release 1.0, whose newest feature level is 9 too.
 FIRST_STABLE = "cd2dda07"
-#: Release 1.1, whose newest feature level is 10: its clients, wire and data are kept working.
+#: Release 1.1.
 TENTH_LEVEL = "8282c00b"
-#: Release 1.2, whose newest feature level is 11: its clients, wire and data are kept working.
+#: Release 1.2.
 ELEVENTH_LEVEL = "8cd7f031"
-#: Release 1.3, whose newest feature level is 11 too: its clients, wire and data are kept working.
+#: Release 1.3, whose newest feature level is 11 too.
 RELEASE_1_3 = "66a49ea1"
-#: The release that benchmarks and `buf breaking` compare this checkout with. Both may have the same level.
-LAST_RELEASE = RELEASE_1_3
 #: For each released feature level, the last release whose newest level it is.
 OF_LEVEL = {
     1: FIRST_RELEASE,
@@ -52,11 +54,14 @@ OF_LEVEL = {
     8: EIGHTH_LEVEL,
     9: FIRST_STABLE,
     10: TENTH_LEVEL,
-    11: RELEASE_1_3,
+    11: LAST_RELEASE,
 }
 #: The newest feature level of every release, in the order of the levels.
 LEVEL_OF = {
-    commit: level for level, commit in sorted([*OF_LEVEL.items(), (9, NINTH_LEVEL), (11, ELEVENTH_LEVEL)])
+    commit: level
+    for level, commit in sorted(
+        [*OF_LEVEL.items(), (9, NINTH_LEVEL), (11, ELEVENTH_LEVEL), (11, RELEASE_1_3)]
+    )
 }
 
 _ROOT = Path(__file__).resolve().parents[1]
