@@ -10,6 +10,7 @@ import os
 import subprocess
 import tarfile
 import tempfile
+import tomllib
 from pathlib import Path
 
 #: The last release. Its programs, clients and brokers keep working beside those of this checkout.
@@ -86,6 +87,7 @@ def source(commit: str = FIRST_RELEASE) -> Path:
             whole = Path(parts, "tree")
             with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
                 tar.extractall(whole, filter="tar")
+            _write_metadata(whole)
             try:
                 whole.rename(folder)
             except OSError:
@@ -98,6 +100,14 @@ def environment(tree: Path) -> dict[str, str]:
     """Variables that make a Python process import ``holdfast`` from ``tree``, and all else from this venv."""
     # Without the safe path, `python -m` looks into the current folder first: into the working tree, maybe.
     return {"PYTHONPATH": str(tree), "PYTHONSAFEPATH": "1"}
+
+
+def _write_metadata(tree: Path) -> None:
+    """Let the tree report its own version, instead of the one that is installed in this venv."""
+    version = tomllib.loads((tree / "pyproject.toml").read_text())["project"]["version"]
+    folder = tree / f"holdfast-{version}.dist-info"
+    folder.mkdir()
+    (folder / "METADATA").write_text(f"Metadata-Version: 2.1\nName: holdfast\nVersion: {version}\n")
 
 
 def _git(*arguments: str) -> bytes:

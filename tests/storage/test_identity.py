@@ -105,7 +105,7 @@ def test_a_level_in_the_log_keeps_older_programs_out(tmp_path: Path, monkeypatch
     store.close()
     with monkeypatch.context() as older:
         older.setattr(identity, "NEWEST_FORMAT", identity.FORMAT_VERSION)
-        with pytest.raises(DataDirectoryError, match=r"start it with Holdfast 1\.2\.0 or later"):
+        with pytest.raises(DataDirectoryError, match=r"start it with Holdfast 2\.0\.0 or later"):
             reopen(tmp_path)
     store = reopen(tmp_path)
     levels.mark_store(store.writer(), levels.FIRST)  # truncated before it was committed

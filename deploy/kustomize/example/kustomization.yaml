@@ -10,7 +10,7 @@ components:
   # With ../secure, name ../secure-backup instead.
   # - ../backup
 images:
-  - { name: holdfast, newName: registry.example.com/holdfast, newTag: 1.4.0 }
+  - { name: holdfast, newName: registry.example.com/holdfast, newTag: 2.0.0 }
 replicas:
   # Start with three brokers. To change the number later, follow the manual: scaling alone changes no members.
   - { name: holdfast, count: 3 }
