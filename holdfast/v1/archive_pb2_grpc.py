@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class ArchiveStub(object):
-    """From feature level 5 on. `TopicLimits.archive_after_ms` selects the records that move to the archive.
+    """`TopicLimits.archive_after_ms` selects the records that move to the archive.
     """
 
     def __init__(self, channel):
@@ -73,7 +73,7 @@ class ArchiveStub(object):
 
 
 class ArchiveServicer(object):
-    """From feature level 5 on. `TopicLimits.archive_after_ms` selects the records that move to the archive.
+    """`TopicLimits.archive_after_ms` selects the records that move to the archive.
     """
 
     def SetArchive(self, request, context):
@@ -107,7 +107,7 @@ class ArchiveServicer(object):
 
     def ForgetRecords(self, request, context):
         """Gives up records of an object that is missing or damaged, and moves its other records to a new object.
-        From feature level 6 on. Takes `manage` on the topic.
+        Takes `manage` on the topic.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -175,7 +175,7 @@ def add_ArchiveServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Archive(object):
-    """From feature level 5 on. `TopicLimits.archive_after_ms` selects the records that move to the archive.
+    """`TopicLimits.archive_after_ms` selects the records that move to the archive.
     """
 
     @staticmethod

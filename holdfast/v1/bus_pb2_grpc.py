@@ -145,7 +145,7 @@ class EventBusServicer(object):
 
     def GetCut(self, request, context):
         """Names the present moment in all partitions of all topics. The cut lies behind everything that was
-        acknowledged before the call, and never inside a transaction. Needs feature level 4.
+        acknowledged before the call, and never inside a transaction.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -161,7 +161,6 @@ class EventBusServicer(object):
     def TransactMany(self, request, context):
         """Serves several independent transactions, in no particular order. Each commits or fails alone, and its result
         is sent as soon as it is known. If the call fails, a transaction without a result may have committed.
-        Brokers before release 0.6 answer UNIMPLEMENTED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

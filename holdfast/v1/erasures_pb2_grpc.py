@@ -69,8 +69,7 @@ class ErasuresServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PreviewErase(self, request, context):
-        """Counts what Erase would remove, and changes nothing. Requires the same grants. It is a call of its own,
-        because an older broker would ignore a flag, and erase.
+        """Counts what Erase would remove, and changes nothing. Requires the same grants.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -78,7 +77,7 @@ class ErasuresServicer(object):
 
     def GetWithdrawalScope(self, request, context):
         """Takes a cut, and lists the topics that a withdrawal from one topic covers. It changes nothing, and refuses
-        what Withdraw would refuse: a compacted or protected topic, missing grants, and a feature level below 9.
+        what Withdraw would refuse: a compacted or protected topic, and missing grants.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

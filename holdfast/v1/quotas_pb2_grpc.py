@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class QuotasStub(object):
-    """From feature level 3 on. Changing quotas takes `manage` on the cluster.
+    """Changing quotas takes `manage` on the cluster.
     """
 
     def __init__(self, channel):
@@ -53,7 +53,7 @@ class QuotasStub(object):
 
 
 class QuotasServicer(object):
-    """From feature level 3 on. Changing quotas takes `manage` on the cluster.
+    """Changing quotas takes `manage` on the cluster.
     """
 
     def SetQuota(self, request, context):
@@ -103,7 +103,7 @@ def add_QuotasServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Quotas(object):
-    """From feature level 3 on. Changing quotas takes `manage` on the cluster.
+    """Changing quotas takes `manage` on the cluster.
     """
 
     @staticmethod

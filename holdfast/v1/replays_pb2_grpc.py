@@ -26,9 +26,8 @@ if _version_not_supported:
 
 
 class ReplaysStub(object):
-    """From feature level 4 on. Only members and calls that set `takes_replays` learn of a replay, and
-    they get its records on a second stream. Changes require `manage` on the group, and reading requires any
-    grant for it.
+    """Only members and calls that set `takes_replays` learn of a replay, and they get its records on a second stream.
+    Changes require `manage` on the group, and reading requires any grant for it.
     """
 
     def __init__(self, channel):
@@ -70,9 +69,8 @@ class ReplaysStub(object):
 
 
 class ReplaysServicer(object):
-    """From feature level 4 on. Only members and calls that set `takes_replays` learn of a replay, and
-    they get its records on a second stream. Changes require `manage` on the group, and reading requires any
-    grant for it.
+    """Only members and calls that set `takes_replays` learn of a replay, and they get its records on a second stream.
+    Changes require `manage` on the group, and reading requires any grant for it.
     """
 
     def StartReplay(self, request, context):
@@ -157,9 +155,8 @@ def add_ReplaysServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Replays(object):
-    """From feature level 4 on. Only members and calls that set `takes_replays` learn of a replay, and
-    they get its records on a second stream. Changes require `manage` on the group, and reading requires any
-    grant for it.
+    """Only members and calls that set `takes_replays` learn of a replay, and they get its records on a second stream.
+    Changes require `manage` on the group, and reading requires any grant for it.
     """
 
     @staticmethod

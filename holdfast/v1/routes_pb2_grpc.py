@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class RoutesStub(object):
-    """From feature level 4 on. Each matching record is copied exactly once, in the order of the log. A copy has
-    the header `holdfast-route` with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
+    """Each matching record is copied exactly once, in the order of the log. A copy has the header `holdfast-route`
+    with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
     """
 
     def __init__(self, channel):
@@ -79,8 +79,8 @@ class RoutesStub(object):
 
 
 class RoutesServicer(object):
-    """From feature level 4 on. Each matching record is copied exactly once, in the order of the log. A copy has
-    the header `holdfast-route` with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
+    """Each matching record is copied exactly once, in the order of the log. A copy has the header `holdfast-route`
+    with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
     """
 
     def SetRoute(self, request, context):
@@ -93,7 +93,7 @@ class RoutesServicer(object):
 
     def SeekRoute(self, request, context):
         """Moves a route, which then judges and copies all records from there on, also those that it has copied
-        before. Requires feature level 5, and the grants of SetRoute.
+        before. Requires the grants of SetRoute.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -101,7 +101,7 @@ class RoutesServicer(object):
 
     def RepairRoute(self, request, context):
         """Copies the records that the route has passed, that match now, and that the target lacks. Each call works
-        for about a second; repeat it until `done`. Requires feature level 9, and the grants of SetRoute.
+        for about a second; repeat it until `done`. Requires the grants of SetRoute.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -193,8 +193,8 @@ def add_RoutesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Routes(object):
-    """From feature level 4 on. Each matching record is copied exactly once, in the order of the log. A copy has
-    the header `holdfast-route` with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
+    """Each matching record is copied exactly once, in the order of the log. A copy has the header `holdfast-route`
+    with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
     """
 
     @staticmethod

@@ -27,9 +27,7 @@ if _version_not_supported:
 
 
 class DelaysStub(object):
-    """Requires feature level 4. Below that level calls fail with FAILED_PRECONDITION, and older brokers answer
-    UNIMPLEMENTED.
-    """
+    """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
         """Constructor.
@@ -50,13 +48,10 @@ class DelaysStub(object):
 
 
 class DelaysServicer(object):
-    """Requires feature level 4. Below that level calls fail with FAILED_PRECONDITION, and older brokers answer
-    UNIMPLEMENTED.
-    """
+    """Missing associated documentation comment in .proto file."""
 
     def Transact(self, request, context):
-        """EventBus.Transact for a request with `delays`. A broker before release 0.4 would ignore that field and
-        report success, so such a request belongs here. Requires `publish` on each topic.
+        """EventBus.Transact for a request with `delays`. Requires `publish` on each topic.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -91,9 +86,7 @@ def add_DelaysServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Delays(object):
-    """Requires feature level 4. Below that level calls fail with FAILED_PRECONDITION, and older brokers answer
-    UNIMPLEMENTED.
-    """
+    """Missing associated documentation comment in .proto file."""
 
     @staticmethod
     def Transact(request,
@@ -151,7 +144,7 @@ class Delays(object):
 
 
 class SchedulesStub(object):
-    """From feature level 4 on. Every change requires `manage` on the topic.
+    """Every change requires `manage` on the topic.
     """
 
     def __init__(self, channel):
@@ -193,7 +186,7 @@ class SchedulesStub(object):
 
 
 class SchedulesServicer(object):
-    """From feature level 4 on. Every change requires `manage` on the topic.
+    """Every change requires `manage` on the topic.
     """
 
     def SetSchedule(self, request, context):
@@ -225,14 +218,14 @@ class SchedulesServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PauseSchedule(self, request, context):
-        """Pauses or resumes a schedule. The ticks of the pause never fire. From feature level 5 on.
+        """Pauses or resumes a schedule. The ticks of the pause never fire.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RunSchedule(self, request, context):
-        """Stores the schedule's record as a delayed record that is due now. The next tick stays. From release 0.5 on.
+        """Stores the schedule's record as a delayed record that is due now. The next tick stays.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -280,7 +273,7 @@ def add_SchedulesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Schedules(object):
-    """From feature level 4 on. Every change requires `manage` on the topic.
+    """Every change requires `manage` on the topic.
     """
 
     @staticmethod

@@ -102,7 +102,7 @@ class TopicsServicer(object):
 
     def CompactTopic(self, request, context):
         """Runs one pass of compaction now. Repeat the call with the same `pass_id` until the answer says `done`; each
-        call waits up to half a second. FAILED_PRECONDITION: the topic is not compacted. From release 0.4 on.
+        call waits up to half a second. FAILED_PRECONDITION: the topic is not compacted.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
