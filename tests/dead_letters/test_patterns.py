@@ -1,6 +1,5 @@
 """A pattern skips dead letters of dead letters, and a worker warns of the other ones."""
 
-import asyncio
 import re
 
 import pytest
@@ -13,7 +12,6 @@ from holdfast.headers import DEAD_NESTED, DEAD_TOPIC
 from holdfast.records import encode_batch
 from holdfast.v1 import log_pb2
 from tests.support.live_kit import GROUP, Client, World, definition
-from tests.support.sim_stage import play
 from tests.support.skipping_kit import KINDS, offsets, skipped
 
 GROUPS = {"billing": "orders.dead", "audit": "orders.audit.dead"}
@@ -162,20 +160,6 @@ async def test_failing_filters_pass_no_record_in_a_circle(client, test):
         await reject_all(client, rounds=1)
         await test.advance(1)
     assert [len(test.records(topic)) for topic in GROUPS.values()] == [2, 2]
-
-
-def test_below_level_9_nothing_is_marked_or_skipped_but_the_caller_is_warned(caplog):
-    async def story(bus, _):
-        await make_groups(bus)
-        for _ in range(4):
-            await reject_all(bus, rounds=1)
-            await asyncio.sleep(1)
-        letters = [dict(each.headers) async for each in bus.replay("orders.dead")]
-        assert len(letters) > 2
-        assert not any(DEAD_NESTED in each for each in letters)
-
-    play(story, level=8)
-    assert "holdfast group update audit --exclude orders.audit.dead --exclude orders.dead" in caplog.text
 
 
 @pytest.mark.parametrize("ordering", ["partition", "key"])

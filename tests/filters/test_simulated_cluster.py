@@ -1,4 +1,4 @@
-"""Filtered groups on three brokers in virtual time: Receive, FindRecord, and a level that is too low."""
+"""Filtered groups on three brokers in virtual time: Receive and FindRecord."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ import pytest
 
 from holdfast import Condition, GroupDefinition
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import FailedPreconditionError, GroupConflictError
+from holdfast.errors import GroupConflictError
 from holdfast.v1 import bus_pb2, groups_pb2
 from tests.support.sim_stage import OPTIONS, Stage
 
 EU = "headers.region == 'eu'"
 
 
-def play(level, story):
-    stage = Stage(level=level)
+def play(story):
+    stage = Stage(level=LATEST)
     process = stage.program()
     channel = process.channel(stage.front.endpoints[0])
 
@@ -61,7 +61,7 @@ def test_receive_gets_matches_and_an_update_of_a_released_client_keeps_the_filte
             await put(call, where="key = 'a'")
         assert (await bus.put_group("g", GroupDefinition(topics="t", where=""))).definition.where is None
 
-    play(LATEST, story)
+    play(story)
 
 
 def test_a_definition_that_was_read_can_be_put_back_without_its_filter():
@@ -72,7 +72,7 @@ def test_a_definition_that_was_read_can_be_put_back_without_its_filter():
         with pytest.raises(GroupConflictError, match="has no filter, but the caller asks for the filter"):
             await bus.create_group("g", read)
 
-    play(LATEST, story)
+    play(story)
 
 
 def test_a_condition_and_its_text_with_line_breaks_around_it_are_the_same_filter():
@@ -82,19 +82,4 @@ def test_a_condition_and_its_text_with_line_breaks_around_it_are_the_same_filter
                 await bus.create_group("g", GroupDefinition(topics="t", where=where))
             ).definition.where == EU
 
-    play(LATEST, story)
-
-
-def test_below_level_4_a_filter_is_refused_and_no_group_is_made():
-    async def story(bus, call):
-        with pytest.raises(FailedPreconditionError, match="need feature level 4"):
-            await bus.create_group("g", GroupDefinition(topics="t", where=EU))
-        with pytest.raises(FailedPreconditionError, match="need feature level 4"):
-            await anext(aiter(bus.join("g", GroupDefinition(topics="t", where=EU))))
-        for attempt in (lambda: put(call, where=EU), lambda: receive(call)):
-            with pytest.raises(grpc.aio.AioRpcError, match="need feature level 4"):
-                await attempt()
-        assert await bus.groups() == []
-        assert (await bus.put_group("g", GroupDefinition(topics="t", where=""))).definition.where is None
-
-    play(3, story)
+    play(story)

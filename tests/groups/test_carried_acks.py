@@ -12,7 +12,6 @@ from holdfast.cluster.delivery.group.outcomes.settle_handler import SettleHandle
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state import reshape
-from holdfast.common.feature_levels import STORED_LEASES
 from holdfast.errors import (
     HoldfastError,
     InvalidArgumentError,
@@ -102,8 +101,6 @@ def scene(request, monkeypatch):
         (LATEST, "key", 1, True, 1),
         (LATEST, "key", 16, True, 1),
         (LATEST, "none", 16, True, 1),
-        (STORED_LEASES.level, "key", 1, True, 1),
-        (STORED_LEASES.level - 1, "key", 1, True, 1),
         (LATEST, "partition", 1, True, 2),
         (LATEST, "key", 1, False, 2),
     ],

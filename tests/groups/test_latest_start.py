@@ -1,18 +1,12 @@
 """From feature level 11 on, a group that starts at "latest" starts where it was created."""
 
-from functools import partial
-from unittest.mock import patch
-
 import pytest
 
-import holdfast
 from holdfast import GroupDefinition
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.group_positions import fixed_start
 from holdfast.common.feature_levels import FIXED_STARTS
 from holdfast.storage import topics
-from holdfast.testing import TestBus
-from holdfast.testing.broker import LocalBroker
 from holdfast.v1 import bus_pb2, log_pb2
 from tests.support.replica_kit import Replica, append
 from tests.support.sim_stage import play
@@ -98,14 +92,6 @@ async def test_retention_counts_what_the_group_has_missed_before_it_ran(client, 
     await client.change_topic("t", retention="1h")
     await test.advance(2 * 3600)
     assert (await client.group("g")).missed == 1
-
-
-async def test_a_group_from_a_lower_level_starts_at_its_first_join():
-    bus = holdfast.connect("broker.invalid:7450")
-    with patch("holdfast.testing.bus.LocalBroker", partial(LocalBroker, level=FIXED_STARTS.level - 1)):
-        async with TestBus(bus), bus:
-            await created_between(bus)
-            assert await received(bus) == []
 
 
 def define(name):

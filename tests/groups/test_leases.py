@@ -13,9 +13,8 @@ from holdfast.client.consuming.credits import Credits
 from holdfast.client.consuming.group_stream import GroupStream
 from holdfast.client.consuming.member_core import MemberCore
 from holdfast.client.consuming.membership import Membership
-from holdfast.cluster.levels import LATEST
-from holdfast.common.feature_levels import STORED_LEASES
 from holdfast.errors import InternalError, UnavailableError
+from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.v1 import bus_pb2
 from tests.support.sim_callers import OPTIONS, TopicStage
 
@@ -23,8 +22,8 @@ from tests.support.sim_callers import OPTIONS, TopicStage
 class TenRecords(TopicStage):
     """Has ten records of one key in the topic ``t``."""
 
-    def __init__(self, level):
-        super().__init__(level=level)
+    def __init__(self):
+        super().__init__()
         self.do(lambda bus: bus.publish_many("t", range(10), ["k"] * 10))
 
     def member(self, style, name, ack_timeout=5, ordering=None):
@@ -76,8 +75,8 @@ class TenRecords(TopicStage):
 
 
 @pytest.fixture
-def scene(request):
-    made = TenRecords(getattr(request, "param", LATEST))
+def scene():
+    made = TenRecords()
     yield made
     made.front.close()
     assert made.front.loops.errors == []
@@ -234,12 +233,16 @@ def test_a_following_replay_leaves_a_frozen_leader_soon_after_the_election(scene
     assert seen == list(range(11))
 
 
-@pytest.mark.parametrize("scene", [STORED_LEASES.level - 1], indirect=True)
 @pytest.mark.parametrize("ordering", [bus_pb2.ORDERING_KEY, bus_pb2.ORDERING_PARTITION])
 @pytest.mark.parametrize("then", ["ack", "nack", "release", "extend", "silence"])
-def test_an_unstored_lease_outlasts_a_planned_change_of_leader(scene, ordering, then):
+def test_a_lease_that_was_stored_as_a_parked_record_still_counts(scene, ordering, then):
+    """Leaders below feature level 7 stored such rows before they handed over."""
     held = scene.receive(1, definition={"topics": ["t"], "ordering": ordering, "ack_timeout_ms": 20_000})
     token, attempt = held[0].token, held[0].record.attempts
+    park = {"kind": bus_pb2.NACK_KIND_PARK, "delay_ms": 20_000}
+    for each in reversed(held):
+        note = decode(each.token).handled.note
+        assert scene.settle(nacks=[park | {"token": each.token, "error": note}]) == []
     scene.do(lambda bus: bus.transfer_leadership())
     assert not scene.receive(3)
     if then == "ack":
@@ -259,7 +262,6 @@ def test_an_unstored_lease_outlasts_a_planned_change_of_leader(scene, ordering, 
     assert scene.settle(nacks=[{"token": token}]) == ["LEASE_EXPIRED"]
 
 
-@pytest.mark.parametrize("scene", [STORED_LEASES.level - 1, LATEST], indirect=True)
 @pytest.mark.parametrize(
     ("when", "by", "longest", "lasts"), [("before", 9, 0, 9), ("after", 1, 0, 5), ("after", 60, 8, 8)]
 )

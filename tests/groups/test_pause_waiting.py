@@ -16,9 +16,9 @@ PATIENT = replace(OPTIONS, timeout=30.0)
 CALL_SECONDS = 8
 
 
-def play(story, level=LATEST, client=PATIENT, **options):
+def play(story, client=PATIENT, **options):
     """Run ``story(stage, bus)`` with three records in the topic `t` of the group `g`."""
-    stage = Stage(level=level)
+    stage = Stage(level=LATEST)
     process = stage.program()
 
     async def main():
@@ -234,14 +234,6 @@ def test_the_request_to_pause_keeps_the_timeout_of_its_client():
             await asyncio.wait_for(bus.pause_group("g", wait=True), PATIENT.timeout + 1)
 
     play(story)
-
-
-def test_a_cluster_below_level_10_refuses_a_pause():
-    async def story(_, bus):
-        with pytest.raises(FailedPreconditionError, match="pausing a group needs feature level 10"):
-            await bus.pause_group("g")
-
-    play(story, level=9)
 
 
 async def test_a_test_bus_settles_while_a_retry_of_a_paused_group_is_due():

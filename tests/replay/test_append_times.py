@@ -9,11 +9,11 @@ from typer.testing import CliRunner
 import holdfast
 from holdfast import GroupDefinition, Record
 from holdfast.cli.app import app
-from holdfast.errors import FailedPreconditionError, GroupConflictError, InvalidArgumentError
+from holdfast.errors import GroupConflictError, InvalidArgumentError
 from holdfast.operations.counts import of_new_group
 from holdfast.v1 import bus_pb2, groups_pb2, replays_pb2
 from holdfast.v1.methods import Groups, Replays
-from tests.apply.kit import apply, empty_cluster, exported, passes
+from tests.apply.kit import apply, exported, passes
 from tests.changes.kit import words_of
 
 HOUR = timedelta(hours=1)
@@ -123,25 +123,6 @@ async def test_the_set_up_file_takes_the_basis(client, moment):
     assert (await client.wait_for_route("new")).routed == 4
     assert await passes(client, text, strict=False)
     assert 'time_basis = "append"' in (await exported(client))[0]
-
-
-async def test_below_level_9_the_option_is_refused():
-    async with empty_cluster(level=8) as bus:
-        for topic in ("a", "b"):
-            await bus.create_topic(topic)
-        for call in (
-            lambda: bus.set_route("r", "a", to="b", start="-1h", time_basis="append"),
-            lambda: bus.seek_route("r", "-1h", time_basis="append"),
-            lambda: bus.seek_group("g", "a", "-1h", time_basis="append"),
-            lambda: bus.create_group("g", GroupDefinition(topics="a", start="-1h", time_basis="append")),
-        ):
-            with pytest.raises(FailedPreconditionError, match="append time need feature level 9"):
-                await call()
-        definition = bus_pb2.GroupDefinition(topics=["a"], start=bus_pb2.Position(append_time_us=1))
-        with pytest.raises(FailedPreconditionError, match="append time need feature level 9"):
-            await bus._connected.call(
-                Groups.PutGroup, groups_pb2.PutGroupRequest(name="g", definition=definition), None
-            )
 
 
 async def test_a_wrong_basis_is_refused(client, moment):

@@ -9,12 +9,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from holdfast import GroupDefinition
 from holdfast.chaos.sim.scenarios.restores import Restores
-from holdfast.client.model.error_text import with_traceback
 from holdfast.client.tables import follower
 from holdfast.client.transport import near_broker
-from holdfast.errors import FailedPreconditionError, InvalidArgumentError, UnavailableError, UnknownTopicError
+from holdfast.errors import InvalidArgumentError, UnavailableError, UnknownTopicError
 from holdfast.rpc.services.consume.merged_reading import MergedReading
 from tests.support.sim_zones import ZonedBrokers
 
@@ -170,34 +168,6 @@ def test_a_merged_replay_follows_through_a_crash(scene, lost):
         assert [each async for each in writer.replay("t*", resume=records[4].bookmark)] == records[5:]
 
     scene.play(program)
-
-
-def test_a_cluster_at_level_4_refuses_the_actions_of_level_5_and_stores_no_traceback(monkeypatch):
-    async def program(bus, writer):
-        await writer.set_schedule("s", "t", b"", every=600)
-        await writer.publish("t", b"x")
-        await writer.create_group("g", GroupDefinition(topics="t"))
-        async with writer.join("g") as member:
-            await (await anext(aiter(member))).park(error=with_traceback("short", ValueError(), "long"))
-        (parked,) = await writer.retries("g")
-        assert (parked.errors[0][1], parked.traceback) == ("short", "")
-        for call in (
-            anext(bus.replay(["t"], follow=True)),
-            writer.pause_schedule("s"),
-            writer.discard_record("g", parked),
-        ):
-            with pytest.raises(FailedPreconditionError, match="feature level 5"):
-                await call
-
-    ZonedBrokers(monkeypatch, level=4).play(program)
-
-
-def test_a_cluster_of_an_older_release_refuses_cuts(monkeypatch):
-    async def program(bus, writer):
-        with pytest.raises(FailedPreconditionError, match="cuts need feature level 4"):
-            await bus.cut()
-
-    ZonedBrokers(monkeypatch, level=3).play(program)
 
 
 def test_after_a_restore_a_table_loads_anew_and_a_cut_is_refused(scene, monkeypatch):

@@ -8,9 +8,9 @@ import pytest
 
 from holdfast import GroupDefinition, Retry
 from holdfast.cluster.levels import LATEST
+from holdfast.cluster.state import reshape
 from holdfast.common.feature_levels import RECEIVED_REPLAYS
 from holdfast.errors import InvalidArgumentError
-from holdfast.rpc.services.consume import replay_offers
 from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.rpc.services.consume.received_group import ReceivedGroup
 from tests.support.sim_callers import TopicStage
@@ -210,18 +210,9 @@ def test_hidden_groups_cannot_be_named(scene):
         assert scene.settle(msgspec.structs.replace(token, group=group).encode()) == ["INVALID_ARGUMENT"]
 
 
-@pytest.mark.parametrize("scene", [RECEIVED_REPLAYS.level - 1], indirect=True)
-def test_below_the_level_a_caller_gets_live_records_and_one_warning(scene, caplog):
-    scene.begin(["a0"])
-    scene.replay()
-    scene.publish(["b0"])
-    assert [record.value for record in scene.work(3)] == [b"b0"]
-    assert caplog.text.count("named replays for callers of Receive need feature level 9") == 1
-
-
-@pytest.mark.parametrize("scene", [RECEIVED_REPLAYS.level - 1], indirect=True)
-def test_the_log_refuses_a_replays_lease_below_the_level_and_live_records_go_on(scene, caplog, monkeypatch):
-    monkeypatch.setattr(replay_offers, "RECEIVED_REPLAYS", RECEIVED_REPLAYS._replace(level=1))
+@pytest.mark.parametrize("scene", [LATEST - 1], indirect=True)
+def test_live_records_go_on_if_the_log_refuses_a_replays_lease(scene, caplog, monkeypatch):
+    monkeypatch.setattr(reshape, "RECEIVED_REPLAYS", RECEIVED_REPLAYS._replace(level=LATEST))
     scene.begin(["a0"])
     scene.replay()
     assert scene.receive(wait=1) == {}

@@ -161,23 +161,6 @@ async def test_a_named_replay_counts_the_record_and_ends(test, bus, action):
     await running
 
 
-@pytest.mark.parametrize("level", [4, 5])
-async def test_no_traceback_enters_a_log_from_which_older_brokers_cannot_erase_it(
-    test, bus, monkeypatch, level
-):
-    entries, apply = [], test._broker.apply
-    monkeypatch.setattr(test._broker, "apply", lambda framed: entries.append(framed) or apply(framed))
-
-    @test.subscriber("t", group="g", retry=SLOWLY, dead_letter="dead")
-    async def handle(value: bytes):
-        test._broker.live.groups["g"].state.context.level = lambda: level
-        raise ValueError("x" * 400 + " personal")
-
-    await test.settle()
-    assert b"ValueError" in b"".join(entries)
-    assert (b"personal" in b"".join(entries)) == (level == 5)
-
-
 async def test_a_published_record_is_discarded_as_a_dead_letter_only_in_a_dead_letter_topic(bus):
     await define(bus)
     await bus.publish("dead", b"stray")

@@ -12,7 +12,7 @@ from holdfast import Record, RejectRecord, subscriber
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.services import ClientProcess, Front
 from holdfast.client.options import ClientOptions
-from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.state.machine import StateMachine
 
@@ -25,7 +25,7 @@ class Stage:
     def __init__(
         self,
         seed: int = 1,
-        level: int = FIRST,
+        level: int = LATEST,
         nodes: int = 3,
         engine: EngineSettings | None = None,
         **front: Any,

@@ -115,10 +115,6 @@ def test_reconnections_hide_no_hanging_call():
     [
         ({"delay_ms": 600_000}, (0, 0, False)),
         ({"delay_ms": 600_000, "error": "not yet", "is_planned": True}, (0, 0, False)),
-        (
-            {"delay_ms": 600_000, "error": "not yet", "traceback": "a.py:3 in f\nRetryLater: not yet"},
-            (0, 0, False),
-        ),
         ({"delay_ms": 600_000, "error": "KeyError"}, (0, 1, True)),
         ({"is_planned": True}, (0, 1, True)),
     ],

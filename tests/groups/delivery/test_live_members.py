@@ -14,6 +14,7 @@ from holdfast.cluster.delivery.log.group_rows import GroupRows, read_group, read
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.group_definition import Definition
 from holdfast.cluster.state.limits import StateLimits
+from holdfast.common.feature_levels import FILTERS
 from holdfast.errors import NoLeaderError
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Table
@@ -952,16 +953,21 @@ def test_a_static_member_that_returns_in_the_same_process_is_not_charged() -> No
 
 
 @pytest.mark.parametrize("record_comes", ["never", "before", "after"])
-def test_a_let_go_after_a_recall_holds_only_until_the_partitions_next_record(record_comes: str) -> None:
-    """A worker of release 1.0 lets go after a recall, and calls ``on_assigned`` again for the next record."""
+def test_a_let_go_after_a_withdrawn_handover_holds_only_until_the_next_record(record_comes: str) -> None:
+    """A worker finishes ``on_revoked`` anyway, and calls ``on_assigned`` again for the next record."""
     world = World({"t": 2})
     a = Client(world, "a", definition=definition(), lets_go=True)
+    world.run()
+    passing = Client(world, "c")
+    world.run()
+    (moves,) = a.revoked()
+    passing.disconnect(orderly=True)
+    world.settle_down()
     for step in ("before", "let go", "after"):
-        for partition in (0, 1):
-            if step == record_comes:
-                world.publish("t", partition, b"")
-            elif step == "let go":
-                a.let_go(("t", partition))
+        if step == record_comes:
+            world.publish(*moves, b"")
+        elif step == "let go":
+            a.let_go(moves)
         world.run()
     a.ack(*a.seen)
     world.define(ack_timeout_ms=60_000)
@@ -969,3 +975,13 @@ def test_a_let_go_after_a_recall_holds_only_until_the_partitions_next_record(rec
     Client(world, "b")
     world.settle_down()
     assert ("b" in world.owners().values()) == (record_comes == "never")
+
+
+def test_a_members_definition_is_refused_if_the_feature_level_lacks_one_of_its_fields() -> None:
+    world = World({"t": 1})
+    world.level = FILTERS.level - 1
+    a = Client(world, "a", definition=definition(where="json.n > 0"))
+    world.run()
+    assert a.error is not None
+    assert a.error.metadata["needed"] == str(FILTERS.level)
+    assert world.proposed == []

@@ -140,7 +140,7 @@ def test_a_late_ack_frees_its_key_only_when_it_is_durable(ordering):
     world.publish("t", 0, b"k", b"k")
     state = world.group.state
     (partition,) = state.partitions
-    handled = Handled(partition.key, 0, state.fence_of(partition), state.created_us)
+    handled = Handled(partition.key, 0, partition.flow.fence, state.created_us)
     state.members.seats[a.session.member].last_lease = handled.lease
     assert world.leader.groups[GROUP].settle_late([handled], Receipt(lambda _: None), world.now) == []
     world.leader.credit(a.session, 1)
