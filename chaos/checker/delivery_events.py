@@ -35,9 +35,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
         skew_s: any two wall clocks of brokers, at whatever times, agreed with the observer's to
             within this, taken together.
         late_s: a `Leader` event may come this much later than the leader.
-        blames_on_proof: the cluster had feature level 7 from its start.
-        narrows: the cluster had feature level 8 from its start.
-        stores_leases: the leases of ``Receive`` were in the log from its start.
+        judges_blame: the history notes every kill, call and stall, which the checks of blame need.
         stalls: from when to when the network may have held back the messages of clients.
     """
 
@@ -47,9 +45,7 @@ class Conditions(msgspec.Struct, tag=True, gc=False):
     patience_s: float = 5.0
     skew_s: float = 0.0
     late_s: float = 0.0
-    blames_on_proof: bool = False
-    stores_leases: bool = False
-    narrows: bool = False
+    judges_blame: bool = False
     stalls: list[tuple[float, float]] = []
 
 

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from holdfast.chaos.sim.checks.fast_path import misses_fast_path
 from holdfast.chaos.sim.checks.group_loads import missed_actions
-from holdfast.chaos.sim.plans.plan import GUESTS, LATEST_GUESTS, SCENARIOS, Plan
+from holdfast.chaos.sim.plans.plan import GUESTS, SCENARIOS, Plan
 from holdfast.chaos.sim.plans.planfile import read_plans, to_line
 from holdfast.chaos.sim.plans.planner import make_plan, with_guests
 from holdfast.chaos.sim.plans.shrink import shrink
@@ -111,9 +111,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--seed", type=int, help="the first; alone: this one only, with its trace hash")
     parser.add_argument("--plan", metavar="FILE", help="run the plans of this file instead (- is stdin)")
     parser.add_argument("--scenario", choices=SCENARIOS, help="let every seed play this scenario")
-    parser.add_argument(
-        "--guest", action="append", default=[], choices=[*GUESTS, *LATEST_GUESTS], help="add it to every seed"
-    )
+    parser.add_argument("--guest", action="append", default=[], choices=GUESTS, help="add it to every seed")
     parser.add_argument("--sabotage", default="", metavar="NAME", help="plant a bug; it must be found")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--keep-going", action="store_true", help="do not stop at the first failing seed")

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from holdfast.chaos.sim.plans.plan import LATEST_GUESTS, Plan
+from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.chaos.sim.plans.planfile import from_line, to_line
 from holdfast.chaos.sim.plans.planner import make_plan, with_guests
 from holdfast.chaos.sim.plans.shrink import shrink
@@ -50,11 +50,10 @@ def _candidates(kept: list[Plan]) -> Iterator[Plan]:
     scenarios = {plan.scenario for plan in kept}
     scenario = scenarios.pop() if len(scenarios) == 1 else ""
     guests = sorted({guest for plan in kept for guest in plan.guests})
-    invited = guests if set(guests) & set(LATEST_GUESTS) else []
     for seed in range(1, _SEEDS + 1):
         # A kept plan has the faults that the bug needs, so it often finds the bug again.
         yield from (replace(plan, seed=seed) for plan in kept)
-        yield with_guests(make_plan(seed, scenario=scenario), invited)
+        yield with_guests(make_plan(seed, scenario=scenario), guests)
 
 
 def search(sabotage: Sabotage) -> Iterator[tuple[Plan, str]]:

@@ -61,10 +61,10 @@ from holdfast.chaos.sim.scenarios.slow_leader import SlowLeader
 from holdfast.chaos.sim.services import Front
 from holdfast.chaos.sim.timeline import Timeline
 from holdfast.cluster.delivery.settings import DeliverySettings
-from holdfast.cluster.levels import LATEST
+from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.scrub import Scrub
 from holdfast.cluster.state.machine import StateMachine
-from holdfast.common.feature_levels import BLAME, NARROWING, STORED_LEASES
+from holdfast.common.feature_levels import LOWEST_SERVED
 from holdfast.errors import HoldfastError, RemovedError
 
 #: Clusters come together, and clients to an end, within so many virtual seconds of calm.
@@ -85,8 +85,8 @@ _CALL_TIMEOUTS = (5.0, 5.0, 0.05, 0.005)
 _GARBAGE = 200_000
 #: How often an operator looks whether all members are up, once all is calm.
 _LOOK_AFTER_S = 0.5
-#: Guests that have waited for an upgrade until the calm run for so many seconds.
-_LATE_GUESTS_S = 2.0
+#: Clients that have waited for an upgrade until the calm run for so many seconds.
+_LATE_CLIENTS_S = 2.0
 #: Brokers that are upgraded can go back for so long after the last one.
 _UPGRADE_WAIT_S = 0.7
 #: Kinds of faults after which a node may need a new disk.
@@ -193,7 +193,8 @@ class Run:
         )
         cluster = self.cluster
         if plan.spares is not None:
-            for node_id in cluster.founders:
+            # No broker of a served level joins a cluster of older releases.
+            for node_id in cluster.founders if plan.level >= LOWEST_SERVED else cluster.ids:
                 cluster.nodes[node_id].max_level = plan.level
         cluster.network.keep_frames = any(fault.kind in ("ghosts", "echo") for fault in plan.faults)
         self.history = History()
@@ -229,7 +230,11 @@ class Run:
         self.reshaping: Rebalance | None = None
         if plan.spares is not None:
             self.reshaping = Rebalance(
-                self.front, self.oracle.census, self.timeline.note, self._spoilt, plan.level
+                self.front,
+                self.oracle.census,
+                self.timeline.note,
+                self._spoilt,
+                max(plan.level, LOWEST_SERVED),
             )
             names.append(self.reshaping.name)
         self.nemesis = Nemesis(
@@ -333,13 +338,13 @@ class Run:
     def _come_to_rest(self) -> None:
         cluster = self.cluster
         self.prober.stopped = True
-        late_guests = bool(self.workloads.waiting)
+        late_clients = bool(self.workloads.waiting)
         self._look_after()
         outage = bool(self.nemesis.outages.dead)
-        if outage and not self._publishing_resumes():
+        # The first level rises only with all members, and serves nobody until then.
+        if outage and self.oracle.census.committed.level > FIRST and not self._publishing_resumes():
             return
-        # The level does not rise while a member is dead, so late guests need the whole cluster.
-        settles_in_outage = outage and not late_guests
+        settles_in_outage = outage and not late_clients
         if settles_in_outage:
             self._settle_clients()
         self.nemesis.outages.revive()
@@ -349,8 +354,8 @@ class Run:
                 f"no healthy cluster {_SETTLE_S:.0f} s after the last fault: {self._statuses()}",
             )
             return
-        if late_guests:
-            cluster.run_for(_LATE_GUESTS_S)
+        if late_clients:
+            cluster.run_for(_LATE_CLIENTS_S)
         if not settles_in_outage:
             self._settle_clients()
         self.workloads.finish()
@@ -474,9 +479,7 @@ class Run:
             served=[] if self._clocks_jumped else [group for group in groups if group not in self._unserved],
             skew_s=self._skew_s or 1e6,
             late_s=0.01,
-            blames_on_proof=self.plan.level >= BLAME.level,
-            narrows=self.plan.level >= NARROWING.level,
-            stores_leases=self.plan.level >= STORED_LEASES.level,
+            judges_blame=True,
             stalls=[(at, min(until, self.cluster.world.now)) for at, until in self.front.clients.stalls],
         )
 

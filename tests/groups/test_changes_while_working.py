@@ -76,7 +76,7 @@ def test_the_checker_finds_a_copy_that_is_skipped_without_its_original():
     bug = Sabotage("any_copy_skipped", "", planted=lambda: replaced(Skipping, "rereads", any_copy))
     # With these seeds the operator redrives, and then seeks to between an original and its copy.
     plans = [
-        Plan(seed, 1, settings, 8.0, (), guests=("operator",), level=4)
+        Plan(seed, 1, settings, 8.0, (), guests=("operator",))
         for seed, settings in ((64, 8), (104, 8), (158, 6))
     ]
     lost = (plan for plan in plans if "handed-lost" in {it.promise for it in run(plan, bug).violations})

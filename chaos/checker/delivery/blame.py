@@ -1,7 +1,4 @@
-"""Judges which records pay for the death or the silence of a member, or for a handler's long call.
-
-These promises need feature level 7, so they are judged only in a run that had that level from its start.
-"""
+"""Judges which records pay for the death or the silence of a member, or for a handler's long call."""
 
 from __future__ import annotations
 
@@ -36,7 +33,7 @@ class _Loss(NamedTuple):
 
 def check(view: View, group: Group, conditions: Conditions | None, findings: Findings) -> None:
     """Judge each record of a group, unless a seek ends its leases, or ``max_lease`` ends unknown calls."""
-    if conditions is None or not conditions.blames_on_proof:
+    if conditions is None or not conditions.judges_blame:
         return
     overruns = Overruns(view, group, conditions)
     if group.sessions.bounded and not overruns.are_known:
@@ -135,7 +132,7 @@ def _judge_pauses(view: View, group: Group, conditions: Conditions, findings: Fi
         for handed in flow.handed:
             if not handed.instead_of or handed.attempt > 1 or handed.came >= until:
                 continue
-            needed = _search_losses(handed.instead_of if conditions.narrows else 1)
+            needed = _search_losses(handed.instead_of)
             if (lost := sum(at <= handed.came for at in losses)) < needed:
                 text = f"offset {handed.offset} ran alone after {lost} losses; the search takes {needed}"
                 findings.add("alone-too-early", f"{flow.where}: {text}", handed.at)

@@ -237,7 +237,7 @@ class Sessions:
         bound = handed.came + self.max_lease - SLACK
         if partition_moves:
             bound = min(bound, handed.came + self._handover - SLACK)
-        if handed.asked is not None and self.conditions is not None and self.conditions.stores_leases:
+        if handed.asked is not None and self.conditions is not None:
             # The lease of a call outlives its leader. The next leader reads its end on another clock.
             return min(done, bound, max(one.lost, one.over - self.conditions.skew_s))
         while True:

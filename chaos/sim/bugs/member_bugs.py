@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from holdfast.chaos.sim.bugs.planting import Planted, replaced, together
 from holdfast.cluster.configuration import Configuration, applied_level
-from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.core import RaftCore
 from holdfast.cluster.raft.followers import Follower
 from holdfast.cluster.raft.membership import changes, sites
@@ -30,7 +30,7 @@ def _rule_without_level() -> AbstractContextManager[None]:
     begin_stock, apply_stock = RaftCore.__init__, StateMachine.apply
 
     def begin(self: RaftCore, **parts: Any) -> None:
-        if parts["settings"].max_level > FIRST:
+        if parts["settings"].max_level == LATEST:
             todays.add(parts["machine"].inner)
         begin_stock(self, **parts)
 

@@ -11,6 +11,7 @@ from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.services import ClientProcess, Front
 from holdfast.client.client import Client
 from holdfast.client.options import ClientOptions
+from holdfast.common.feature_levels import LOWEST_SERVED
 from holdfast.errors import HoldfastError
 
 if TYPE_CHECKING:
@@ -25,6 +26,8 @@ class Actor:
 
     #: Seconds a life lasts at least and at most; None: until the end of the run.
     lifetime: tuple[float, float] | None = None
+    #: The program begins when the cluster has reached this feature level.
+    needed_level = LOWEST_SERVED
 
     def __init__(self, front: Front, history: History, name: str) -> None:
         self.front = front

@@ -18,7 +18,6 @@ from holdfast.chaos.sim.services import Front
 from holdfast.client.model.groups import to_definition
 from holdfast.client.model.times import to_seconds
 from holdfast.client.transport.failures import from_rpc
-from holdfast.common.feature_levels import FILTERS, TENANTS
 from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError
 from holdfast.rpc.services.consume.receive_tokens import decode
 from holdfast.v1 import bus_pb2
@@ -71,17 +70,17 @@ class Calls(Work):
         #: Each program makes one call at a time, and often settles only after its lease has expired.
         self.is_late = False
 
-    def draw_more(self, rng: random.Random, level: int) -> None:
+    def draw_more(self, rng: random.Random) -> None:
         """Draw every ordering, and the options and company that callers share with other members."""
         self.ordering = rng.choice(("partition", "partition", "key", "none"))
         self.max_unacked = rng.choice((3, 20, 50_000, 50_000))
         self.repeats_nacks = rng.random() < 0.7
         self.has_stream = rng.random() < 0.25
-        if level >= FILTERS.level and rng.random() < 0.25:
+        if rng.random() < 0.25:
             self.draw_filter(rng)
-        if level >= TENANTS.level and self.ordering != "partition" and rng.random() < 0.3:
+        if self.ordering != "partition" and rng.random() < 0.3:
             self.draw_tenants(rng)
-        super().draw_more(rng, level)
+        super().draw_more(rng)
 
     def draw_leases(self, rng: random.Random) -> None:
         """Leave some ordered partitions to one late caller, or to two that take each other's records."""

@@ -70,9 +70,9 @@ class Crew(Work):
         #: A ``Tuner`` gives the group one of these values of ``max_lease`` after another.
         self.max_leases: tuple[float | None, ...] = ()
 
-    def draw_more(self, rng: random.Random, level: int) -> None:
+    def draw_more(self, rng: random.Random) -> None:
         """Draw only a rate limit, because the decorator lacks the other options."""
-        self.draw_rate_limit(rng, level)
+        self.draw_rate_limit(rng)
 
     def draw_leases(self, rng: random.Random) -> None:
         """Give some groups a ``max_lease`` that slow calls exceed, and that may change or be lifted."""

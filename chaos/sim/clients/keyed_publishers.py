@@ -19,8 +19,8 @@ from holdfast.client.transport.failures import is_uncertain
 from holdfast.common.timed_keys import timed_key
 from holdfast.errors import HoldfastError
 
-_TOPIC = "keyed"
-_PARTITIONS = 2
+TOPIC = "keyed"
+PARTITIONS = 2
 #: Records without an answer, beyond which a publisher waits.
 _MAX_OPEN = 60
 #: How many keys are remembered for being used again, by all.
@@ -90,12 +90,12 @@ class KeyedPublisher(Actor):
 
     async def _create(self, bus: Client) -> bool:
         """True when the topic is there."""
-        note = TopicChange(self.name, "create", _TOPIC, _PARTITIONS, self.now, keeps_all=True)
+        note = TopicChange(self.name, "create", TOPIC, PARTITIONS, self.now, keeps_all=True)
         self.history.add(note)
         try:
             await bus.create_topic(
-                _TOPIC,
-                partitions=_PARTITIONS,
+                TOPIC,
+                partitions=PARTITIONS,
                 idempotency_ttl_ms=self._topic.window_ms,
                 if_not_exists=True,
             )
@@ -120,7 +120,7 @@ class KeyedPublisher(Actor):
         self._count += 1
         note = Keyed(
             client=self.name,
-            topic=_TOPIC,
+            topic=TOPIC,
             idempotency_key=self._key(),
             value=f"{self.name}-{self._count}",
             window=self._topic.window_ms / 1000,
@@ -129,7 +129,7 @@ class KeyedPublisher(Actor):
         self.history.add(note)
         try:
             future = bus.publish(
-                _TOPIC,
+                TOPIC,
                 note.value.encode(),
                 key=f"k{rng.randrange(4)}" if rng.random() < 0.7 else None,
                 timeout=rng.choice([None, None, None, 0.5, 3.0]),

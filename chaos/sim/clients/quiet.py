@@ -27,7 +27,7 @@ class Quiet(Crew):
         # Rare failures make a partition leave the fast path, and return to it.
         self.failing, self.rare = rng.choice((0.0, 0.03)), 100
 
-    def draw_more(self, rng: random.Random, level: int) -> None:
+    def draw_more(self, rng: random.Random) -> None:
         """Draw no rate limit, under which every delivery needs a search."""
 
     def draw_leases(self, rng: random.Random) -> None:

@@ -16,7 +16,6 @@ from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
 from holdfast.client.model.groups import Ordering, Semantics
 from holdfast.client.model.received import Nack, ReceivedList
-from holdfast.common.feature_levels import RECEIVED_REPLAYS
 from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError, UnknownReplayError
 
 _T = TypeVar("_T")
@@ -44,7 +43,7 @@ def replay_actors(front: Front, history: History, plan: Plan) -> list[Actor]:
     semantics: Semantics = rng.choice(_SEMANTICS)
     kinds, takers = [ReplayWorker] * 3, 2
     is_new = plan.edition > FIRST_EDITION
-    if is_new and plan.level >= RECEIVED_REPLAYS.level and rng.random() < 0.5:
+    if is_new and rng.random() < 0.5:
         semantics = "at_least_once"
         kinds = [ReplayCaller, *rng.choices((ReplayCaller, ReplayCaller, ReplayWorker), k=2)]
         # If one caller takes the replay alone, its late acks settle records that nobody else has got.

@@ -19,7 +19,6 @@ from holdfast.client.model.events import SubscriptionEvent
 from holdfast.client.model.groups import GroupDefinition, Ordering, Semantics
 from holdfast.client.model.retry import Retry
 from holdfast.client.transport.failures import is_uncertain
-from holdfast.common.feature_levels import GROUP_RATES
 from holdfast.errors import HoldfastError
 from holdfast.storage.damage import START_OVER
 
@@ -80,12 +79,12 @@ class Work:
         self.max_retrying: int | None = None
         self.rate_limit: int | None = None
 
-    def draw_more(self, rng: random.Random, level: int) -> None:
-        """Draw the choices that plans of the first edition lack, for a run that begins at this level."""
+    def draw_more(self, rng: random.Random) -> None:
+        """Draw the choices that plans of the first edition lack."""
         if self.semantics != "at_most_once":
             self.max_lease = rng.choice((None, None, 6.0))
             self.max_retrying = rng.choice((None, None, 2))
-        self.draw_rate_limit(rng, level)
+        self.draw_rate_limit(rng)
         if self.ordering != "key" and not self.rejected:
             self.kept = rng.choice((0, 0, 0, _KEPT_BYTES))
 
@@ -95,9 +94,9 @@ class Work:
     def lengthen_loads(self) -> None:
         """Adapt the group to a run with tiny steps. Only an operator's group does so."""
 
-    def draw_rate_limit(self, rng: random.Random, level: int) -> None:
+    def draw_rate_limit(self, rng: random.Random) -> None:
         """Give some groups a limit that bursts reach, and that lets them work off a backlog in time."""
-        if level >= GROUP_RATES.level and rng.random() < 0.3:
+        if rng.random() < 0.3:
             self.rate_limit = round(2 * max(self.rates))
 
     def draw_filter(self, rng: random.Random) -> None:

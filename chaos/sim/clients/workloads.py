@@ -21,6 +21,7 @@ from holdfast.chaos.sim.clients.floods import Flood, Plodder
 from holdfast.chaos.sim.clients.gatekeepers import Gatekeeper
 from holdfast.chaos.sim.clients.keyed_publishers import KeyedPublisher, KeyedTopic
 from holdfast.chaos.sim.clients.machines import Busy, Colocated
+from holdfast.chaos.sim.clients.old_data import OldPublisher
 from holdfast.chaos.sim.clients.operators import Clerk, Desk, Operator
 from holdfast.chaos.sim.clients.pausers import Pauser
 from holdfast.chaos.sim.clients.poisoned import Deadly, Poisoned, Risky, Victim
@@ -38,13 +39,13 @@ from holdfast.chaos.sim.clients.withdrawers import Rejecter, Withdrawer
 from holdfast.chaos.sim.clients.workers import Fleeting, Work, Worker
 from holdfast.chaos.sim.plans.plan import (
     FIRST_EDITION,
-    GUEST_LEVELS,
     LEASES_EDITION,
     TIMED_KEYS_EDITION,
     Plan,
 )
 from holdfast.chaos.sim.services import Front
-from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.levels import LATEST
+from holdfast.common.feature_levels import LOWEST_SERVED
 
 #: Topic -> partitions. "short" keeps its last bytes only.
 TOPICS = {"main": 2, "short": 1}
@@ -73,7 +74,10 @@ _WORKS: dict[
 
 def _keyed_publishers(front: Front, history: History, plan: Plan) -> list[Actor]:
     topic = KeyedTopic(front.cluster.world.stream("keyed"), has_timed_keys=plan.edition >= TIMED_KEYS_EDITION)
-    return [KeyedPublisher(front, history, name, topic) for name in ("k1", "k2")]
+    actors: list[Actor] = [KeyedPublisher(front, history, name, topic) for name in ("k1", "k2")]
+    if plan.level < LOWEST_SERVED:
+        actors.append(OldPublisher(front, history, "k0", topic))
+    return actors
 
 
 def _cutters(front: Front, history: History, _: Plan) -> list[Actor]:
@@ -135,13 +139,13 @@ class Workloads:
         self._plan = plan
         #: The defined groups of the run.
         self.works: list[Work] = []
-        #: The clients that have not begun, with the feature level that each needs.
-        self.waiting = dict.fromkeys(self.actors, FIRST)
         for guest in _ORDER:
             if guest in plan.guests:
-                invited = self._staff(guest) if guest in _WORKS else _PROGRAMS[guest](front, history, plan)
-                self.actors += invited
-                self.waiting |= dict.fromkeys(invited, GUEST_LEVELS.get(guest, FIRST))
+                self.actors += (
+                    self._staff(guest) if guest in _WORKS else _PROGRAMS[guest](front, history, plan)
+                )
+        #: The clients that have not begun.
+        self.waiting = list(self.actors)
 
     def _staff(self, guest: str) -> list[Actor]:
         """Draw a guest's defined group, and return its publisher and members."""
@@ -150,7 +154,7 @@ class Workloads:
         drawn = front.cluster.world.stream(guest)
         work = make(drawn)
         if self._plan.edition > FIRST_EDITION:
-            work.draw_more(front.cluster.world.stream(f"{guest}/more"), self._plan.level)
+            work.draw_more(front.cluster.world.stream(f"{guest}/more"))
         if self._plan.edition >= LEASES_EDITION:
             work.draw_leases(front.cluster.world.stream(f"{guest}/leases"))
         if self._plan.load_steps is not None:
@@ -180,8 +184,8 @@ class Workloads:
 
     def start(self, level: int = LATEST) -> None:
         """Start the waiting clients that a cluster of this feature level can serve."""
-        for actor in [actor for actor, needed in self.waiting.items() if needed <= level]:
-            del self.waiting[actor]
+        for actor in [actor for actor in self.waiting if actor.needed_level <= level]:
+            self.waiting.remove(actor)
             actor.begin()
 
     def ebb(self) -> None:

@@ -13,6 +13,7 @@ from holdfast.chaos.sim.services import Front
 from holdfast.client.client import Client
 from holdfast.client.options import ClientOptions
 from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.common.feature_levels import LOWEST_SERVED
 from holdfast.errors import HoldfastError
 
 #: How long the operator waits for a change, seconds.
@@ -29,7 +30,7 @@ class Rebalance:
     Args:
         note: the timeline.
         spoilt: whether a node has damaged rows, so that its copies count for nothing.
-        former: the newest feature level of the release that founders begin with.
+        former: the newest feature level of the release to which a broker may step back.
     """
 
     #: Of the operator's program.
@@ -191,8 +192,22 @@ class Rebalance:
     def _upgrade(self, fault: Fault, node: SimNode) -> Undo | None:
         if not self._is_old(node):
             return None
-        self._install(fault, node, LATEST)
+        if node.max_level < LOWEST_SERVED:
+            self._upgrade_all_at_once(node)
+        else:
+            self._install(fault, node, LATEST)
         return _nothing
+
+    def _upgrade_all_at_once(self, first: SimNode) -> None:
+        """Stop all brokers, because today's release never runs beside those of unserved levels.
+
+        Only ``first`` gets today's release. The others get the former one, and are upgraded later.
+        """
+        cluster = self._cluster
+        for node_id in cluster.ids:
+            cluster.crash(node_id)
+        for node_id in cluster.ids:
+            cluster.install(node_id, LATEST if node_id == first.node_id else self._former)
 
     def _step_back(self, fault: Fault, node: SimNode) -> Undo | None:
         followed = FIRST if node.configuration is None else node.configuration.level

@@ -1,7 +1,4 @@
-"""Changes of members and of releases, as part of a plan: drawn from a stream of their own.
-
-So whatever a seed drew before there were any stays what it was, and only some seeds have them.
-"""
+"""Draws the changes of members and of releases in a plan, from a random stream of their own."""
 
 from __future__ import annotations
 
@@ -12,6 +9,7 @@ from dataclasses import replace
 from holdfast.chaos.sim.plans.fault import Fault
 from holdfast.chaos.sim.plans.plan import Plan
 from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.common.feature_levels import LOWEST_SERVED
 
 #: Kinds of changes, and how often each is drawn. They stand among the faults of a plan.
 CHANGES: dict[str, float] = {
@@ -26,10 +24,10 @@ CHANGES: dict[str, float] = {
 _GROWING = ("add", "remove", "replace", "lead", "grow_apart")
 _UPGRADING = ("upgrade", "step_back")
 
-#: How many seeds have changes, how many of those begin with the first release, and how many of the rest
-#: with a later one that is not today's.
+#: The share of the plans that have changes.
 _SHARE = 0.5
-_OLD = 0.3
+#: The shares of those that upgrade from the level before the newest, and from an older level.
+_FROM_PREVIOUS, _FROM_OLDER = 0.21, 0.07
 
 
 def with_changes(plan: Plan) -> Plan:
@@ -37,7 +35,7 @@ def with_changes(plan: Plan) -> Plan:
     rng = random.Random(f"changes/{plan.seed}")
     if rng.random() >= _SHARE:
         return plan
-    level = FIRST if rng.random() < _OLD else LATEST
+    level = _draw_level(rng)
     spares = rng.choice((0, 1, 2, 2, 3))
     nodes = plan.nodes
     if nodes == 3 and spares > 1:
@@ -50,13 +48,19 @@ def with_changes(plan: Plan) -> Plan:
     kept = rng.choice((0.1, 0.3, 0.6, 1.0))
     faults = [_anywhere(fault, ids, rng) for fault in plan.faults if rng.random() < kept]
     faults += _draw(rng, level, spares, ids, plan.storm)
-    # Last, so that what seeds drew before there was a third level stays what it was.
-    if level == LATEST and rng.random() < _OLD:
-        # Most users upgrade from the last release.
-        level = rng.choice((*range(FIRST + 1, LATEST), LATEST - 1))
-        faults += _upgrades(rng, ids[:nodes], plan.storm)
     faults.sort(key=lambda fault: fault.at)
-    return replace(plan, nodes=nodes, faults=tuple(faults), level=level, spares=spares)
+    # This guest writes the old data.
+    guests = plan.guests if level >= LOWEST_SERVED else tuple(dict.fromkeys(("keyed", *plan.guests)))
+    return replace(plan, nodes=nodes, faults=tuple(faults), guests=guests, level=level, spares=spares)
+
+
+def _draw_level(rng: random.Random) -> int:
+    """Draw the level at which a run begins."""
+    drawn = rng.random()
+    if drawn < _FROM_OLDER:
+        # The first level has rules of its own for the members' directories.
+        return FIRST if rng.random() < 0.3 else rng.randrange(FIRST + 1, LATEST - 1)
+    return LATEST - 1 if drawn < _FROM_OLDER + _FROM_PREVIOUS else LATEST
 
 
 def _anywhere(fault: Fault, ids: list[str], rng: random.Random) -> Fault:
@@ -67,8 +71,8 @@ def _anywhere(fault: Fault, ids: list[str], rng: random.Random) -> Fault:
 
 def _draw(rng: random.Random, level: int, spares: int, ids: list[str], storm: float) -> Iterable[Fault]:
     kinds = [*(_GROWING if spares else ("remove", "lead"))]
-    if level == FIRST:
-        yield from _upgrades(rng, ids, storm)
+    if level < LATEST:
+        yield from _upgrades(rng, level, ids, storm)
         kinds += _UPGRADING
     drawn = rng.sample(kinds, rng.randint(1, len(kinds)))
     if level > FIRST and spares and "grow_apart" not in drawn:
@@ -80,10 +84,11 @@ def _draw(rng: random.Random, level: int, spares: int, ids: list[str], storm: fl
         yield draw_fault(rng, at, kind, "leader" if rng.random() < 0.3 else rng.choice(ids), ids)
 
 
-def _upgrades(rng: random.Random, ids: list[str], storm: float) -> Iterable[Fault]:
-    """One after the other, as operators do. At the first level members change once all are upgraded."""
+def _upgrades(rng: random.Random, level: int, ids: list[str], storm: float) -> Iterable[Fault]:
+    """Draw an upgrade for each broker. A level that serves no clients first gets time to store old data."""
+    begin = 0.0 if level >= LOWEST_SERVED else 0.25
     for node_id in rng.sample(ids, len(ids)):
-        yield draw_fault(rng, rng.random() * 0.5 * storm, "upgrade", node_id, ids)
+        yield draw_fault(rng, rng.uniform(begin, begin + 0.5) * storm, "upgrade", node_id, ids)
 
 
 def draw_fault(rng: random.Random, at: float, kind: str, target: str, ids: list[str]) -> Fault:

@@ -6,9 +6,8 @@ import random
 from dataclasses import dataclass, replace
 
 from holdfast.chaos.sim.plans.fault import Fault
-from holdfast.cluster.levels import FIRST
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.raft.settings import EngineSettings
-from holdfast.common.feature_levels import COMPACTION, CUTS, DELAYS, ERASE, FILTERS, REPLAYS, ROUTES, TENANTS
 
 #: Kinds of faults, and how often each is drawn.
 KINDS: dict[str, float] = {
@@ -53,9 +52,6 @@ GUESTS: dict[str, float] = {
     "operator": 0.15,  # members of a group that is redefined, sought, restored and redriven meanwhile
     "once": 0.08,  # members of a group whose records are settled before they are delivered
     "crew": 0.08,  # members whose handlers the SDK runs, some with hooks
-}
-#: Guests that are drawn after all else, so that what seeds drew before there were any stays what it was.
-LATER_GUESTS: dict[str, float] = {
     "callers": 0.12,  # programs without a stream, which call Receive and Settle
     "gatekeepers": 0.25,  # programs that give and take grants and tokens
     "tenants": 0.12,  # members of a group whose keys are tenants with limits
@@ -68,31 +64,16 @@ LATER_GUESTS: dict[str, float] = {
     "erasers": 0.2,  # a program that erases keys, and an operator who vacuums brokers that are down
     "compaction": 0.25,  # a program that rewrites, compacts, replays and consumes a compacted topic
     "refusals": 0.1,  # no client: brokers refuse publishes at random, and publishers reserve capacity
-}
-GUESTS |= LATER_GUESTS
-#: These guests come only to runs that begin at the latest feature level; see also ``with_guests``.
-LATEST_GUESTS: dict[str, float] = {
-    "archive": 0.25,
-    "rush": 0.2,
-    "machines": 0.15,
-    "deadly": 0.15,
-    "repairs": 0.25,
-    "withdrawals": 0.25,
-    "cold": 0.3,
-    "pauses": 0.3,
-    "recalls": 0.3,
-    "quiet": 0.4,
-}
-#: The feature level that a guest needs. In a run with an upgrade, the guest begins when the level has risen.
-GUEST_LEVELS: dict[str, int] = {
-    "filtered": FILTERS.level,
-    "cuts": CUTS.level,
-    "routes": ROUTES.level,
-    "replays": REPLAYS.level,
-    "erasers": ERASE.level,
-    "compaction": COMPACTION.level,
-    "timers": DELAYS.level,
-    "tenants": TENANTS.level,
+    "archive": 0.25,  # a program that archives the topics of all other clients
+    "rush": 0.2,  # quick handlers that work off a backlog
+    "machines": 0.15,  # members that die together with the leader
+    "deadly": 0.15,  # handlers that some records kill or block
+    "repairs": 0.25,  # operators who repair a route
+    "withdrawals": 0.25,  # an operator who withdraws records
+    "cold": 0.3,  # no client: page caches forget their pages
+    "pauses": 0.3,  # an operator who pauses the groups of other guests
+    "recalls": 0.3,  # an operator who stops the work of healthy handlers
+    "quiet": 0.4,  # handlers that wait for single records
 }
 
 #: Scenarios, and the kinds of faults in their plans; none: the scenario draws its own.
@@ -190,7 +171,7 @@ class Plan:
         settings: index into ``SETTINGS``.
         order: of what is due at one moment; None: as scheduled, then the engines, then the loops.
         guests: clients beside the usual ones, of ``GUESTS``; they draw from streams of their own.
-        level: the highest feature level that the founders know at first: 1 for the first release.
+        level: the highest feature level that the founders know at first. An older one needs ``spares``.
         spares: brokers that wait to be added, in a run whose members and releases change; None: all stay.
         scenario: of ``SCENARIOS``, for a run with clients and checks of its own (``scenario.py``).
         batched: leaders feed followers without readers in batches, as brokers do by default.
@@ -204,7 +185,7 @@ class Plan:
     faults: tuple[Fault, ...]
     order: Order | None = None
     guests: tuple[str, ...] = ()
-    level: int = FIRST
+    level: int = LATEST
     spares: int | None = None
     scenario: str = ""
     batched: bool = False

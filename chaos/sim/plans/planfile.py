@@ -6,10 +6,12 @@
     {"seed": 7, "nodes": 3, "settings": 1, "storm": 6.5, "faults": [[0.31, "crash", "n1", "n2", 0.05, 0.4]]}
 
 A fault is its time, kind, target, other node, span and amount; see ``plan.Fault``. A plan may
-have an ``"order": [share, begin, end, rounds]``; see ``plan.Order``; ``"guests": [name, ...]``; the
-``"level"`` that its brokers know, if that is not the first; and if members and releases change, ``"spares"``,
-the number of brokers that wait to be added; the ``"scenario"`` that it plays, if any; ``"batched"`` if
-followers are fed in batches; and the ``"edition"`` of its clients' choices, if that is not the first.
+have an ``"order": [share, begin, end, rounds]``; see ``plan.Order``; ``"guests": [name, ...]``; if members
+and releases change, ``"spares"``, the number of brokers that wait to be added; the ``"level"`` from which it
+upgrades; the ``"scenario"`` that it plays, if any; ``"batched"`` if followers are fed in batches; and the
+``"edition"`` of its clients' choices, if that is not the first.
+
+A plan without a level runs at the newest one, also after another level has been opened.
 """
 
 from __future__ import annotations
@@ -26,7 +28,6 @@ from holdfast.chaos.sim.plans.plan import (
     GUESTS,
     KINDS,
     LATEST_EDITION,
-    LATEST_GUESTS,
     LONGEST,
     SCENARIOS,
     SETTINGS,
@@ -44,7 +45,7 @@ class _Line(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     faults: list[tuple[float, str, str, str, float, float]]
     order: tuple[float, float, float, int] | None = None
     guests: tuple[str, ...] = ()
-    level: int = FIRST
+    level: int = LATEST
     spares: int | None = None
     scenario: str = ""
     batched: bool = False
@@ -112,10 +113,12 @@ def from_line(text: str) -> Plan:
         ):
             raise ValueError(f"not a plan: no order {list(line.order)}: a share, a begin, an end, rounds")
     for guest in line.guests:
-        if guest not in (*GUESTS, *LATEST_GUESTS):
+        if guest not in GUESTS:
             raise ValueError(f"not a plan: no guests {guest!r}")
     if not FIRST <= line.level <= LATEST:
         raise ValueError(f"not a plan: no feature level {line.level}")
+    if line.level < LATEST and line.spares is None:
+        raise ValueError(f"not a plan: an upgrade from level {line.level} needs spares, which may be 0")
     if not FIRST_EDITION <= line.edition <= LATEST_EDITION:
         raise ValueError(f"not a plan: no edition {line.edition}")
     return Plan(

@@ -15,18 +15,14 @@ from holdfast.chaos.sim.plans.changes import draw_fault, with_changes
 from holdfast.chaos.sim.plans.fault import Fault
 from holdfast.chaos.sim.plans.losses import with_losses
 from holdfast.chaos.sim.plans.plan import (
-    GUEST_LEVELS,
     GUESTS,
     KINDS,
-    LATER_GUESTS,
     LATEST_EDITION,
-    LATEST_GUESTS,
     SCENARIOS,
     SETTINGS,
     Order,
     Plan,
 )
-from holdfast.cluster.levels import FIRST, LATEST
 
 #: Kinds that are made of several steps: no shorter than this, seconds.
 _LONG: dict[str, float] = {"echo": 1.0, "outrun": 2.5, "lost_handover": 1.6, "lull": 2.6}
@@ -137,29 +133,21 @@ def make_plan(
         faults.append(
             Fault(round(at, 4), kind, target, rng.choice(ids), round(span, 4), round(rng.random(), 3))
         )
-    # Last, so that what seeds drew before there was an order stays what it was.
     order = Order(rng.choice(_SHARES)) if rng.random() < _ORDERED else None
-    guests = [name for name, chance in GUESTS.items() if name not in LATER_GUESTS and rng.random() < chance]
-    level = rng.choice((FIRST, LATEST))
-    guests += [name for name, chance in LATER_GUESTS.items() if rng.random() < chance]
+    guests = tuple(name for name, chance in GUESTS.items() if rng.random() < chance)
     choice = choice if settings < 0 else settings
     batched = random.Random(f"batches/{seed}").random() < _BATCHED
-    plan = Plan(seed, count, choice, storm, tuple(faults), order, tuple(guests), level, batched=batched)
+    plan = Plan(seed, count, choice, storm, tuple(faults), order, guests, batched=batched)
     if changes and not kinds and not nodes:
-        plan = replace(with_losses(with_changes(plan)), edition=LATEST_EDITION)
-        if plan.level == LATEST:
-            guests += [name for name, chance in LATEST_GUESTS.items() if rng.random() < chance]
-    final_level = plan.level if plan.spares is None else LATEST
-    return replace(
-        plan, guests=tuple(name for name in guests if GUEST_LEVELS.get(name, FIRST) <= final_level)
-    )
+        return replace(with_losses(with_changes(plan)), edition=LATEST_EDITION)
+    return plan
 
 
 def with_guests(plan: Plan, guests: Sequence[str]) -> Plan:
-    """Add guests to a plan, which then begins at the latest feature level. A scenario takes no guests."""
+    """Add guests to a plan. A scenario takes no guests."""
     if plan.scenario or not guests:
         return plan
-    return replace(plan, guests=tuple(dict.fromkeys((*plan.guests, *guests))), level=LATEST)
+    return replace(plan, guests=tuple(dict.fromkeys((*plan.guests, *guests))))
 
 
 def _scenario_plan(seed: int, settings: int, name: str) -> Plan | None:
@@ -181,7 +169,7 @@ def _scenario_plan(seed: int, settings: int, name: str) -> Plan | None:
         faults.append(Fault(number, kind, target, other, round(span, 4), round(rng.random(), 3)))
     choice = rng.randrange(len(SETTINGS)) if settings < 0 else settings
     spares = rng.randint(1, 3) if name in ("site_loss", "diverged") else None
-    return Plan(seed, nodes, choice, len(faults), tuple(faults), level=LATEST, spares=spares, scenario=name)
+    return Plan(seed, nodes, choice, len(faults), tuple(faults), spares=spares, scenario=name)
 
 
 def _switch_plan(seed: int, rng: random.Random) -> Plan:
@@ -190,5 +178,5 @@ def _switch_plan(seed: int, rng: random.Random) -> Plan:
     ids = [f"n{each + 1}" for each in range(east + west)]
     kinds = rng.choices(SCENARIOS["site_switch"], k=3)
     faults = tuple(draw_fault(rng, rng.randrange(len(ids) + 2), kind, rng.choice(ids), ids) for kind in kinds)
-    plan = Plan(seed, east, rng.randrange(len(SETTINGS)), len(faults), faults, level=LATEST, spares=west)
+    plan = Plan(seed, east, rng.randrange(len(SETTINGS)), len(faults), faults, spares=west)
     return replace(plan, scenario="site_switch", batched=rng.random() < _BATCHED)

@@ -23,7 +23,7 @@ from .delivery_kit import (
     transacted,
 )
 
-LEVEL_7 = Conditions(100.0, blames_on_proof=True)
+BLAMING = Conditions(100.0, judges_blame=True)
 
 
 def moved_key(ordering: str) -> list[Event]:
@@ -43,16 +43,16 @@ def crash(*offsets: int, **options: object) -> list[Event]:
 
 def crashes(count: int, at_once: int = 1) -> list[Event]:
     """The first record kills so many members, and has one attempt."""
-    events: list[Event] = [group("none", max_attempts=1), *log("a"), LEVEL_7]
+    events: list[Event] = [group("none", max_attempts=1), *log("a"), BLAMING]
     for at, name in enumerate("abcdef"[:count], 1):
         events += [joined(f"{name}1", 3 * at), handed(0, 3 * at + 0.5, f"{name}1")]
         events += [Killed(name, "g", ("t", 0, 0), 3 * at + 1, at_once), over(f"{name}1", 3 * at + 1)]
     return events
 
 
-def alone_after(losses: int, *, narrows: bool = True) -> list[Event]:
+def alone_after(losses: int) -> list[Event]:
     """So many members die, and then a handler with 16 calls pauses its process for a record."""
-    events: list[Event] = [group("none"), *log("a"), Conditions(100.0, blames_on_proof=True, narrows=narrows)]
+    events: list[Event] = [group("none"), *log("a"), BLAMING]
     for at, name in enumerate("abc"[:losses], 1):
         events += [joined(f"{name}1", 3 * at), over(f"{name}1", 3 * at + 1)]
     return [*events, joined("d1", 15), handed(0, 16, "d1", instead_of=16)]
@@ -63,7 +63,7 @@ def overrun(charged: int, *stalls: tuple[float, float]) -> list[Event]:
     return [
         group("none", max_attempts=1, dead_letter="dead", max_lease_ms=2_000),
         *(*log("ab"), joined("a1"), handed(0, 2), Called("a", "a.1", "g", [("t", 0, 0)], [None], 2, 9)),
-        *(letter(charged, 0, attempts=1), Conditions(100.0, blames_on_proof=True, stalls=list(stalls))),
+        *(letter(charged, 0, attempts=1), Conditions(100.0, judges_blame=True, stalls=list(stalls))),
     ]
 
 
@@ -87,17 +87,17 @@ BROKEN: dict[str, Broken] = {
     "a neighbour loses an attempt": (
         "blame-unproven",
         "offset 1 was charged 1 more attempts before it came at 5.000",
-        [*crash(0, 1), handed(1, 5, "b1", attempt=2), LEVEL_7],
+        [*crash(0, 1), handed(1, 5, "b1", attempt=2), BLAMING],
     ),
     "a record that no handler has seen becomes a dead letter": (
         "blame-unproven",
         "before it became a dead letter",
-        [*crash(0, max_attempts=1, dead_letter="dead"), letter(1, 0, attempts=1), LEVEL_7],
+        [*crash(0, max_attempts=1, dead_letter="dead"), letter(1, 0, attempts=1), BLAMING],
     ),
     "a record goes on killing": ("killer-unstopped", "has killed 4 members", crashes(4)),
     "a search takes too long": ("killer-unstopped", "4 are allowed", crashes(5, at_once=16)),
     "a search skips a step": ("alone-too-early", "after 2 losses; the search takes 3", alone_after(2)),
-    "one loss makes a suspect": ("alone-too-early", "takes 2", alone_after(1, narrows=False)),
+    "one loss makes a suspect": ("alone-too-early", "after 1 losses", alone_after(1)),
 }
 
 ALLOWED: dict[str, list[Event]] = {
@@ -109,12 +109,10 @@ ALLOWED: dict[str, list[Event]] = {
         *(handed(1, 6.2, "b2"), told(1, 6.3, "ack", "b2")),
     ],
     "a group without order": [*moved_key("none"), told(1, 4.1, "ack", "b2"), handed(0, 6, "b2")],
-    "a record that ran alone loses an attempt": [*crash(1), handed(1, 5, "b1", attempt=2), LEVEL_7],
-    "a neighbour loses an attempt before level 7": [*crash(0, 1), handed(1, 5, "b1", attempt=2)],
+    "a record that ran alone loses an attempt": [*crash(1), handed(1, 5, "b1", attempt=2), BLAMING],
     "a record kills two members more than it has attempts": crashes(3),
     "a search among 17 records takes two crashes more": crashes(5, at_once=17),
     "a record runs alone at the end of a search": alone_after(3),
-    "a record runs alone after two losses before level 8": alone_after(2, narrows=False),
     "a member was lost before its welcome": [*alone_after(2), Unanswered("c", "g", 9, 10, [])],
 }
 

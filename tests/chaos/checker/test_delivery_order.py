@@ -487,7 +487,7 @@ def test_a_refusal_without_a_rival_claim_excuses_nothing(other: Event) -> None:
 )
 def test_a_caller_keeps_its_key_unless_a_new_leader_finds_the_record_trimmed(start, new_leader, broken):
     events = [
-        *(KEY, *log("ab", "kk", start=start), leader("n1", 1, 0.5), Conditions(20, stores_leases=True)),
+        *(KEY, *log("ab", "kk", start=start), leader("n1", 1, 0.5), Conditions(20)),
         *(handed(0, 2, key="k", asked=1.9, term=1), over("a1", 9)),
         *([leader("n2", 2, 3)] if new_leader else []),
         handed(1, 5, "b1", key="k", asked=4.9, term=2 if new_leader else 1),
@@ -504,7 +504,7 @@ def test_a_trim_excuses_only_the_deliveries_after_it(trims, broken, asked):
     stored = [replace(it, trims=trims) if isinstance(it, Replica) else it for it in log("ab", "kk", start=1)]
     claim = [joined("a1"), joined("a2", 3.5, held=[0])] if asked is None else []
     events = [
-        *(KEY, *stored, leader("n1", 1, 0.5), Conditions(20, stores_leases=True), *claim),
+        *(KEY, *stored, leader("n1", 1, 0.5), Conditions(20), *claim),
         *(handed(0, 2, key="k", asked=asked, term=1), over("a1", 3 if claim else 9), leader("n2", 2, 3)),
         handed(1, 5, "b1", key="k", asked=4.9, term=2),
     ]

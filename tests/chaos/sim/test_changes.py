@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from holdfast.chaos.sim.checks.replicas import differing_rows
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.plans.fault import Fault
 from holdfast.chaos.sim.plans.plan import Plan
+from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import NONE, Run
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.raft.settings import EngineSettings
@@ -33,9 +36,21 @@ def members(run: Run) -> str:
     return " ".join(sorted(run.cluster.configuration.voters))
 
 
+def test_nine_in_ten_seeds_run_at_the_newest_level_and_all_others_upgrade() -> None:
+    plans = [make_plan(seed) for seed in range(2000)]
+    levels = Counter(plan.level for plan in plans)
+    assert levels.keys() == set(range(FIRST, LATEST + 1))
+    assert 0.88 < levels.pop(LATEST) / len(plans) < 0.92
+    assert 0.05 < levels.pop(LATEST - 1) / len(plans) < 0.10
+    assert 0.01 < levels.total() / len(plans) < 0.04
+    for plan in plans:
+        assert any(fault.kind == "upgrade" for fault in plan.faults) == (plan.level < LATEST)
+    assert any(fault.kind == "step_back" for plan in plans for fault in plan.faults)
+
+
 def test_an_operator_adds_removes_and_replaces_brokers() -> None:
     run = finished(
-        2,
+        LATEST,
         3,
         add=("n4", "n1", 0.5),
         add_=("n5", "n1", 0.5),
@@ -50,7 +65,7 @@ def test_an_operator_adds_removes_and_replaces_brokers() -> None:
 
 def test_brokers_are_upgraded_one_by_one_and_one_goes_back_meanwhile() -> None:
     run = finished(
-        1,
+        LATEST - 1,
         0,
         upgrade=("n1", "n1", 0.1),
         upgrade_=("n2", "n1", 0.9),
@@ -62,7 +77,7 @@ def test_brokers_are_upgraded_one_by_one_and_one_goes_back_meanwhile() -> None:
 
 
 def test_a_removed_broker_is_added_again_with_an_empty_disk() -> None:
-    run = finished(2, 0, remove=("n3", "n1", 0.5), add=("n3", "n1", 0.5))
+    run = finished(LATEST, 0, remove=("n3", "n1", 0.5), add=("n3", "n1", 0.5))
     assert members(run) == "n1 n2 n3"
 
 

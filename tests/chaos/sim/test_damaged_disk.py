@@ -15,7 +15,7 @@ from holdfast.storage.port import Table
 
 def violations_with_damaged_follower(monkeypatch, *, one_hangs):
     """Run with members that start late, and that know only a damaged follower until it gets a new disk."""
-    run = Run(Plan(1, 3, 1, 1.0, (), guests=("workers", "filtered"), level=4), NONE)
+    run = Run(Plan(1, 3, 1, 1.0, (), guests=("workers", "filtered")), NONE)
     prepare, calm = Worker._prepare, run.nemesis.calm
 
     def damage_and_calm():

@@ -1,21 +1,21 @@
-"""Runs reach dead minorities, missing volumes, interrupted changes, and new features after an upgrade."""
+"""Runs reach dead minorities, missing volumes, interrupted changes, and upgrades from old levels."""
 
 import pytest
 
-from holdfast.chaos.checker.cut_events import MergedRead
-from holdfast.chaos.checker.history import Outcome, Publish
+from holdfast.chaos.checker.history import Keyed, Outcome, Publish
 from holdfast.chaos.sim.environment.world import BEGIN
 from holdfast.chaos.sim.plans.fault import Fault
 from holdfast.chaos.sim.plans.losses import LOSSES
-from holdfast.chaos.sim.plans.plan import GUEST_LEVELS, GUESTS, LATEST_GUESTS, Plan
+from holdfast.chaos.sim.plans.plan import GUESTS, Plan
 from holdfast.chaos.sim.plans.planner import make_plan
 from holdfast.chaos.sim.run import Run
 from holdfast.chaos.sim.sabotage import NONE
-from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.levels import FIRST
+from holdfast.common.feature_levels import LOWEST_SERVED
 
 
-def finished(*faults, nodes=3, level=LATEST, **options):
-    run = Run(Plan(1, nodes, 1, 2.0, faults, level=level, **options), NONE)
+def finished(*faults, nodes=3, **options):
+    run = Run(Plan(1, nodes, 1, 2.0, faults, **options), NONE)
     try:
         run.execute()
     finally:
@@ -38,8 +38,7 @@ def acknowledged(run, begin, end):
 def test_seeds_draw_every_loss_and_every_guest():
     plans = [make_plan(seed) for seed in range(300)]
     assert LOSSES.keys() <= {fault.kind for plan in plans for fault in plan.faults}
-    assert {*GUESTS, *LATEST_GUESTS} == {guest for plan in plans for guest in plan.guests}
-    assert GUEST_LEVELS.keys() <= {guest for plan in plans if plan.level == FIRST for guest in plan.guests}
+    assert GUESTS.keys() == {guest for plan in plans for guest in plan.guests}
 
 
 def test_only_a_minority_stays_dead_and_the_others_take_records():
@@ -55,11 +54,11 @@ def test_two_voters_return_to_their_volumes():
     assert not acknowledged(run, times(run, "unmount")[0], *times(run, "mount", "n2"))
 
 
-@pytest.mark.parametrize("level", [FIRST, LATEST])
-def test_the_operator_mounts_a_volume_only_if_the_majority_needs_it(level):
+@pytest.mark.parametrize("options", [{"level": FIRST, "spares": 0}, {}])
+def test_the_operator_mounts_a_volume_only_if_the_majority_needs_it(options):
     wipe = Fault(0.5, "wipe", "leader", "n2", 0.1, 0.5)
-    assert times(finished(wipe, nodes=2, level=level), "operator", "gets its volume back")
-    assert not times(finished(wipe, nodes=3, level=level), "operator")
+    assert times(finished(wipe, nodes=2, **options), "operator", "gets its volume back")
+    assert not times(finished(wipe, nodes=3, **options), "operator")
 
 
 @pytest.mark.parametrize("loss", ["die", "wipe"])
@@ -73,6 +72,16 @@ def test_a_loss_interrupts_a_change_of_the_voters(loss):
     assert run.cluster.configuration.voters == {"n1", "n3", "n4"}
 
 
-def test_a_guest_uses_a_new_feature_after_the_upgrade():
-    run = finished(level=FIRST, spares=0, guests=("cuts",))
-    assert any(isinstance(event, MergedRead) for event in run.history.events)
+@pytest.mark.parametrize("level", [FIRST, LOWEST_SERVED - 1])
+def test_clients_repeat_the_keys_of_old_data_after_the_upgrade(level):
+    run = finished(Fault(1.0, "upgrade", "n1", "n1", 0.1, 0.9), level=level, spares=0, guests=("keyed",))
+    (upgraded,) = times(run, "upgrade")
+    stored = [each for each in run.history.events if isinstance(each, Keyed) and each.outcome is Outcome.OK]
+    old = {each.idempotency_key for each in stored if each.ended < upgraded}
+    assert old & {each.idempotency_key for each in stored if each.duplicate and each.started > upgraded}
+
+
+@pytest.mark.parametrize(("level", "is_served"), [(FIRST, False), (FIRST + 1, True)])
+def test_an_old_level_rises_without_a_dead_broker_unless_it_is_the_first(level, is_served):
+    run = finished(Fault(0.5, "die", "n1", "n1", 0.1, 0.5), level=level, spares=0)
+    assert bool(acknowledged(run, BEGIN, *times(run, "operator", "n1 is repaired"))) == is_served

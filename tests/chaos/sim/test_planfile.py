@@ -45,10 +45,11 @@ def test_a_line_may_have_guests() -> None:
     assert str(invited).splitlines()[1] == "  with keyed"
 
 
-def test_a_line_may_have_a_feature_level() -> None:
-    newer = replace(GOOD, level=LATEST)
-    assert to_line(newer) == to_line(GOOD)[:-1] + f',"level":{LATEST}}}'
-    assert from_line(to_line(newer)) == newer
+def test_a_line_names_its_level_only_if_that_is_not_the_newest() -> None:
+    assert from_line(to_line(GOOD)).level == LATEST
+    older = replace(GOOD, level=LATEST - 1, spares=0)
+    assert to_line(older) == to_line(GOOD)[:-1] + f',"level":{LATEST - 1},"spares":0}}'
+    assert from_line(to_line(older)) == older
 
 
 def test_a_line_without_an_edition_is_of_the_first_and_new_seeds_are_of_the_latest() -> None:
@@ -58,10 +59,8 @@ def test_a_line_without_an_edition_is_of_the_first_and_new_seeds_are_of_the_late
 
 def test_a_line_may_have_members_that_change() -> None:
     added = Fault(0.5, "add", "n4", "n1", 0.05, 0.4)
-    changing = replace(GOOD, level=LATEST, spares=1, faults=(added,))
-    assert to_line(changing).endswith(
-        f',"faults":[[0.5,"add","n4","n1",0.05,0.4]],"level":{LATEST},"spares":1}}'
-    )
+    changing = replace(GOOD, spares=1, faults=(added,))
+    assert to_line(changing).endswith(',"faults":[[0.5,"add","n4","n1",0.05,0.4]],"spares":1}')
     assert from_line(to_line(changing)) == changing
     assert str(changing).splitlines()[1] == "  members change, and 1 more wait to be added"
 
@@ -82,6 +81,7 @@ def test_adding_membership_changes_keeps_the_other_faults_of_a_seed() -> None:
         ("]}", '],"spares":99}', "99 spares"),
         ('"crash"', '"add"', "no fault of kind 'add'"),
         ("]}", '],"level":0}', "no feature level 0"),
+        ("]}", '],"level":11}', "from level 11 needs spares"),
         ("]}", '],"edition":99}', "no edition 99"),
         ("]}", '],"guests":["nobody"]}', "no guests 'nobody'"),
         ('"crash"', '"meteor"', "no fault of kind 'meteor'"),
