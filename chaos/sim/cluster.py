@@ -19,7 +19,6 @@ from holdfast.chaos.sim.machine import LedgerMachine, record_op
 from holdfast.cluster import events as engine_events
 from holdfast.cluster.configuration import Configuration, Member, founding
 from holdfast.cluster.engine import Engine, EngineSettings
-from holdfast.cluster.levels import FIRST
 from holdfast.cluster.ports import NO_LOAD, Load
 from holdfast.cluster.raft.cures import ALL, Cures
 from holdfast.cluster.raft.host import AppliedLike, MachineLike
@@ -310,9 +309,7 @@ class SimCluster:
         own = node.named.member(node_id) if node.named else None
         own = own or Member(node_id, address_of(node_id), peer_address_of(node_id))
         peers = {member.node_id: member.peer for member in members.members}
-        node.transport = SimTransport(
-            node_id, self.network, node.clock, peers, own, first_release=node.max_level == FIRST
-        )
+        node.transport = SimTransport(node_id, self.network, node.clock, peers, own)
         try:
             node.engine = Engine(
                 settings=settings,

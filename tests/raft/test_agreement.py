@@ -274,8 +274,8 @@ def test_a_third_voter_decides_between_two():
 
 
 def test_two_upgraded_brokers_do_not_outvote_the_third(caplog):
-    sim = begin(release="1.2.0")
-    sim.settings = replace(sim.settings, release="1.2.1")
+    sim = begin(release="1.4.0")
+    sim.settings = replace(sim.settings, release="1.4.1")
     for node_id in ("n1", "n2"):
         spoil(sim.restart(node_id))
     sim.run_for(3.0)
@@ -291,9 +291,9 @@ def test_two_upgraded_brokers_do_not_outvote_the_third(caplog):
 
 
 def test_a_result_from_before_another_release_has_connected_does_not_stop_it():
-    sim = begin(release="1.2.0")
+    sim = begin(release="1.4.0")
     sim.crash("n3")
-    sim.settings = replace(sim.settings, release="1.2.1")
+    sim.settings = replace(sim.settings, release="1.4.1")
     for node_id in ("n1", "n2"):
         spoil(sim.restart(node_id))
     assert write(sim).ok
@@ -301,7 +301,7 @@ def test_a_result_from_before_another_release_has_connected_does_not_stop_it():
     # The leader has never heard from n3. It repeats its last result for as long as its next check waits.
     sim.crash(next(iter({"n1", "n2"} - {sim.leader().node_id})))
     sim.run_for(0.1)
-    sim.settings = replace(sim.settings, release="1.2.0")
+    sim.settings = replace(sim.settings, release="1.4.0")
     core = sim.start("n3").engine.core
     sim.run_for(3.0)
     assert (core.divergence, "run different releases" in core.agreement.difference) == ("", True)

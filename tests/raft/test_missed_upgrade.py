@@ -5,12 +5,16 @@ from __future__ import annotations
 import pytest
 
 from holdfast.chaos.sim.cluster import SimCall, SimCluster
-from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.levels import FIRST
 from holdfast.cluster.raft.membership.greeting import STRANGER
 from holdfast.cluster.raft.settings import EngineSettings
+from holdfast.common.feature_levels import LOWEST_SERVED
 from holdfast.v1 import peer_pb2
 
 from .members_kit import add, configuration, remove, votes
+
+#: A rise to this level waits for a command, so that a test can choose its moment.
+WAITING = LOWEST_SERVED - 1
 
 
 def upgraded(level):
@@ -47,7 +51,7 @@ def grow_without_one(cluster, level):
     return late
 
 
-@pytest.mark.parametrize("level", [2, LATEST])
+@pytest.mark.parametrize("level", [2, WAITING])
 @pytest.mark.parametrize("old_links", [False, True])
 def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(level, old_links):
     cluster = upgraded(level)
@@ -61,8 +65,8 @@ def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_later(lev
 
 
 def test_a_late_broker_needs_an_empty_directory_if_all_its_members_were_removed():
-    cluster = upgraded(LATEST)
-    late = grow_without_one(cluster, LATEST)
+    cluster = upgraded(WAITING)
+    late = grow_without_one(cluster, WAITING)
     for node_id in cluster.founders:
         if node_id != late.node_id:
             remove(cluster, node_id)
@@ -76,16 +80,18 @@ def test_a_late_broker_needs_an_empty_directory_if_all_its_members_were_removed(
 
     cluster.wipe(late.node_id)
     cluster.start(late.node_id)
-    assert cluster.run_until(lambda: configuration(late).level == LATEST)
+    assert cluster.run_until(lambda: configuration(late).level == WAITING)
     assert votes(cluster, late.node_id, "n4", "n5")
 
 
 @pytest.mark.parametrize("history", [b"h" * 16, b""])
 def test_a_broker_of_another_cluster_is_refused_and_ends_no_link(history):
-    cluster = upgraded(LATEST)
+    cluster = upgraded(WAITING)
     # This member's first configuration is not committed, so it shows no id yet.
     cluster.nodes["n1"].engine.core.followers["n2"].hello.configuration_index = 6
-    foreign = peer_pb2.Hello(node_id="x", max_level=LATEST, history=history, configuration_index=1000)
+    foreign = peer_pb2.Hello(
+        node_id="x", software_version="2.0.0", max_level=WAITING, history=history, configuration_index=1000
+    )
     links = [cluster.network.connection("n1", other) for other in ("n2", "n3")]
     for _ in range(6):
         assert cluster.nodes["n1"].engine.core.greeting.refusal(foreign, 1).reason == STRANGER
@@ -98,7 +104,7 @@ def test_an_undecided_rise_does_not_let_a_broker_with_a_lost_disk_vote(monkeypat
     cluster.elect()
     assert cluster.publish(b"kept").ok
     for node_id in cluster.founders:
-        cluster.install(node_id, LATEST)
+        cluster.install(node_id, WAITING)
     cluster.run_for(2.0)
     deposed = cluster.elect()
     old = deposed.node_id

@@ -97,7 +97,9 @@ class Sites(SiteLoss):
         """Return the handshake that a promoted copy of a standby's directory would send."""
         with self.cluster.nodes[node_id].store.read() as reader:
             parents = [promotion.plan(reader, node_id).parent.to_proto()]
-        return peer_pb2.Hello(node_id=node_id, max_level=LATEST, history=b"copy", parents=parents)
+        return peer_pb2.Hello(
+            node_id=node_id, software_version="2.0.0", max_level=LATEST, history=b"copy", parents=parents
+        )
 
     def knock(self, node_id, hello):
         """Let a broker hear the handshake of a process that is not simulated."""

@@ -291,7 +291,7 @@ class SimNetwork:
     def hello(self, node_id: str) -> peer_pb2.Hello:
         """Return the handshake of a node that is up."""
         greeter = self._transports[node_id].greeter
-        if greeter is None or self._transports[node_id].first_release:
+        if greeter is None:
             return peer_pb2.Hello(node_id=node_id)
         hello = greeter.hello()
         hello.node_id = node_id
@@ -305,10 +305,7 @@ class SimNetwork:
             host = self._transports[two].greeter
             refusal = host and host.refusal(self.hello(one), self._transports[one].boot_id)
             if refusal:
-                if not self._transports[two].first_release:  # which just hangs up
-                    self._transports[one].push(
-                        PeerRefused(two, refusal.reason, refusal.message, self.hello(two))
-                    )
+                self._transports[one].push(PeerRefused(two, refusal.reason, refusal.message, self.hello(two)))
                 return False
         return True
 
@@ -403,7 +400,6 @@ class SimTransport:
     Attributes:
         peers: whom it calls: those of the settings, then those of the log. Links ignore the addresses.
         own: the addresses that it tells its peers.
-        first_release: it says of itself what brokers of the first release do.
     """
 
     node_id: str
@@ -411,7 +407,6 @@ class SimTransport:
     clock: NodeClock
     peers: Mapping[str, str]
     own: Member
-    first_release: bool = False
     inbox: list[TransportEvent] = field(default_factory=list)
     closed: bool = False
     greeter: Greeter | None = None
