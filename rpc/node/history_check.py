@@ -1,5 +1,7 @@
 """Refuses calls that name another history than this broker's, and all calls if it must serve none.
 
+Below the lowest served feature level, only the service ``Cluster`` answers, which can raise the level.
+
 gRPC reconnects without telling its caller, so a status call proves nothing about the broker that gets the
 next call. Therefore clients name their history in the metadata of each call.
 """
@@ -15,9 +17,10 @@ from typing import TYPE_CHECKING, Any
 import grpc
 
 from holdfast.cluster.results import Progress, Role
-from holdfast.errors import HistoryChangedError, OutcomeUnknownError, UnavailableError
+from holdfast.errors import HistoryChangedError, HoldfastError, OutcomeUnknownError, UnavailableError
 from holdfast.headers import HISTORY_METADATA
 from holdfast.rpc.node.bridge import EngineBridge
+from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.rpc.node.handlers import Context
 from holdfast.rpc.node.status import abort, end_call
 
@@ -27,8 +30,9 @@ if TYPE_CHECKING:
 else:  # These classes are generic only in the type stubs.
     Method, Handler = grpc.RpcMethodHandler, grpc.GenericRpcHandler
 
+_CLUSTER = "/holdfast.v1.Cluster/"
 #: This call tells a client the broker's history.
-_GET_STATUS = "/holdfast.v1.Cluster/GetStatus"
+_GET_STATUS = f"{_CLUSTER}GetStatus"
 _KINDS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
 
 
@@ -56,9 +60,10 @@ class HistoryCheck(Handler):
     hold offsets of the former history. They also end when the broker is fenced or has diverged.
     """
 
-    def __init__(self, service: Handler, bridge: EngineBridge) -> None:
+    def __init__(self, service: Handler, bridge: EngineBridge, level: FeatureLevel) -> None:
         self._service = service
         self._bridge = bridge
+        self._level = level
         self._methods: dict[str, Method] = {}
         #: The tasks of the open calls, each with the history in which its call began.
         self._open: dict[asyncio.Task[Any], tuple[Context, bytes]] = {}
@@ -87,19 +92,21 @@ class HistoryCheck(Handler):
             if inner is None:
                 return None
             kind = next(kind for kind in _KINDS if getattr(inner, kind) is not None)
-            checked = self._checked(getattr(inner, kind), lasts="stream" in kind)
+            checked = self._checked(
+                getattr(inner, kind), lasts="stream" in kind, at_any_level=path.startswith(_CLUSTER)
+            )
             self._methods[path] = inner._replace(**{kind: checked})
         return self._methods[path]
 
-    def _checked(self, behaviour: Any, *, lasts: bool) -> Any:
+    def _checked(self, behaviour: Any, *, lasts: bool, at_any_level: bool) -> Any:
         async def answer(request: Any, context: Context) -> Any:
-            await self._admit(context, lasts=lasts)
+            await self._admit(context, lasts=lasts, at_any_level=at_any_level)
             served = behaviour(request, context)
             del request  # `status.abort` explains why the request is freed.
             return await served
 
         async def stream(request: Any, context: Context) -> AsyncIterator[Any]:
-            await self._admit(context, lasts=lasts)
+            await self._admit(context, lasts=lasts, at_any_level=at_any_level)
             served = behaviour(request, context)
             del request  # `status.abort` explains why the request is freed.
             async with aclosing(served) as answers:
@@ -109,16 +116,18 @@ class HistoryCheck(Handler):
 
         return stream if isasyncgenfunction(behaviour) else answer
 
-    async def _admit(self, context: Context, *, lasts: bool) -> None:
-        progress = self._bridge.progress
-        if progress.fence:
-            await abort(context, UnavailableError(progress.fence))
-        for key, value in context.invocation_metadata() or ():
-            if key == HISTORY_METADATA:
-                try:
+    async def _admit(self, context: Context, *, lasts: bool, at_any_level: bool) -> None:
+        try:
+            if not (at_any_level or self._bridge.progress.fence or self._level.is_served):
+                await self._level.require_served()
+            progress = self._bridge.progress
+            if progress.fence:
+                raise UnavailableError(progress.fence)
+            for key, value in context.invocation_metadata() or ():
+                if key == HISTORY_METADATA:
                     check_history(str(value), progress.history)
-                except (HistoryChangedError, UnavailableError) as error:
-                    await abort(context, error)
+        except HoldfastError as error:
+            await abort(context, error)
         # Track the call, so that a new history can end it. A leader's short calls are exempt, because they
         # end before the leader could become a standby.
         if lasts or progress.role is not Role.LEADER:

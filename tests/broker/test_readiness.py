@@ -15,7 +15,9 @@ from holdfast.rpc.process.health import Readiness
 def node():
     bridge = SimpleNamespace(closed=False, barrier=AsyncMock(return_value=70), wait_applied=AsyncMock())
     status = SimpleNamespace(leader_id="n2", joining=False, missing_links=())
-    return SimpleNamespace(bridge=bridge, status=status, check=Readiness(bridge, lambda: status).check)
+    level = SimpleNamespace(wait=AsyncMock(), is_served=True, explain_unserved=lambda: "the level is 10")
+    check = Readiness(bridge, lambda: status, level).check
+    return SimpleNamespace(bridge=bridge, status=status, level=level, check=check)
 
 
 async def test_a_broker_is_ready_once_it_has_applied_all_acknowledged_entries(node):
@@ -48,4 +50,12 @@ async def test_a_broker_waits_for_its_links_once_and_says_so(node, caplog):
     node.status.leader_id = None
     assert not await node.check()
     node.status.leader_id = "n2"
+    assert await node.check()
+
+
+async def test_a_broker_below_the_served_level_is_not_ready_and_says_so_once(node, caplog):
+    node.level.is_served = False
+    assert [await node.check() for _ in range(3)] == [False] * 3
+    assert caplog.messages == ["not ready: the level is 10"]
+    node.level.is_served = True
     assert await node.check()

@@ -17,7 +17,7 @@ from holdfast.rpc.settings import Limits
 from holdfast.storage import partitions, topics
 from holdfast.storage import quotas as quota_rows
 from holdfast.v1 import bus_pb2, quotas_pb2, records_pb2, topics_pb2
-from tests.support.rpc_fakes import Served, error_of, make_engine, raise_level
+from tests.support.rpc_fakes import Served, error_of, make_engine
 from tests.support.waiting import eventually
 
 PUBLISH = "/holdfast.v1.EventBus/Publish"
@@ -326,7 +326,6 @@ async def test_after_an_early_refusal_a_stream_refuses_until_its_client_resumes(
 
 async def test_critical_records_find_room_on_a_full_node() -> None:
     async with Served(make_engine(), Limits(max_inflight_calls=8)) as served:
-        raise_level(served.engine)
         limits = topics_pb2.TopicLimits(priority=records_pb2.PRIORITY_CRITICAL)
         await served.topics.CreateTopic(topics_pb2.CreateTopicRequest(name="t", partitions=4, limits=limits))
         served.engine.hold = True

@@ -15,7 +15,7 @@ from holdfast.rpc.runtime.intake import Intake, Ticket
 from holdfast.rpc.services.publish import bus_publish, reservation
 from holdfast.testing import TestBus
 from holdfast.v1 import bus_pb2, records_pb2, topics_pb2
-from tests.support.rpc_fakes import Served, make_engine, raise_level
+from tests.support.rpc_fakes import Served, make_engine
 from tests.support.waiting import eventually
 
 SIZE = 1000
@@ -76,7 +76,6 @@ async def test_reservations_are_wanted_from_a_refusal_until_the_overload_ends(ca
 async def test_a_broker_with_many_streams_wants_a_reservation_for_an_unexpected_large_request(shedder):
     shedder.overloaded = False
     async with Served(make_engine(), shedder=shedder) as served:
-        raise_level(served.engine)
         await served.topics.CreateTopic(topics_pb2.CreateTopicRequest(name="t", partitions=1))
         call = served.bus.PublishStream()
         served.admission.streams += 47

@@ -17,7 +17,7 @@ from holdfast.storage import cursors, idempotency
 from holdfast.storage.port import Table
 from holdfast.v1 import bus_pb2, log_pb2, records_pb2
 from holdfast.v1.methods import EventBus
-from tests.support.replica_kit import T0, Replica, expire_keys, marked, update
+from tests.support.replica_kit import T0, Replica, create, expire_keys, marked, update
 from tests.support.sim_stage import OPTIONS, Stage
 
 NOW = T0 // 1_000_000
@@ -183,13 +183,12 @@ def test_every_service_finds_the_keys_of_both_levels():
     bus = process.client(OPTIONS)
     keys = [timed_key(NOW, b"at level 10"), timed_key(NOW, b"at level 11")]
 
-    async def begin():
-        await bus.start()
-        await bus.create_topic("t", partitions=1, idempotency_ttl="1h")
-        await bus.publish("t", b"no JSON", idempotency_key=keys[0])
+    def begin():
+        for op in (create("t", idempotency_ttl_ms=3_600_000), prepared([keys[0]]).op()):
+            stage.commit(op)
 
     async def go_on():
-        await bus.upgrade_cluster()
+        await bus.start()
         assert (await bus.status()).level == 11
         await bus.publish("t", b"no JSON", idempotency_key=keys[1])
         for offset, key in enumerate(keys):
@@ -209,7 +208,7 @@ def test_every_service_finds_the_keys_of_both_levels():
         assert [(ack.offset, ack.duplicate) for ack in acks] == [(0, True), (1, True)]
 
     try:
-        stage.run(begin(), process)
+        begin()
         for node_id in stage.sim.ids:
             stage.sim.crash(node_id)
             stage.sim.nodes[node_id].max_level = 11

@@ -8,8 +8,7 @@ from typing import Any
 from holdfast.certificates import Authority
 from holdfast.cluster.commands import encode_op
 from holdfast.v1 import log_pb2
-from tests.support import rpc_fakes
-from tests.support.rpc_fakes import FakeEngine, raise_level
+from tests.support.rpc_fakes import FakeEngine
 
 AUTHORITY = Authority.create()
 
@@ -32,13 +31,6 @@ def called(pem: bytes | None = None, *, tls: bool = True, **metadata: str) -> An
         facts["x509_pem_cert"] = [pem]
     pairs = tuple((key.replace("_", "-"), value) for key, value in metadata.items())
     return SimpleNamespace(auth_context=lambda: facts, invocation_metadata=lambda: pairs)
-
-
-def make_engine() -> FakeEngine:
-    """An engine at the feature level that knows grants."""
-    engine = rpc_fakes.make_engine()
-    raise_level(engine)
-    return engine
 
 
 async def change(engine: FakeEngine, **fields: Any) -> None:

@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from holdfast.cluster.commands import encode_op
-from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import LevelStatus, Progress, Role
 from holdfast.common import tokens
 from holdfast.errors import (
-    FailedPreconditionError,
     InvalidArgumentError,
     PermissionDeniedError,
     UnauthenticatedError,
@@ -29,16 +24,11 @@ from holdfast.rpc.access.refusals import Refusals
 from holdfast.rpc.access.tokens import TokenBook
 from holdfast.rpc.node.caller import CALLER, NOBODY, Caller, Port, at_callers_port, at_port
 from holdfast.rpc.node.feature_level import FeatureLevel
-from holdfast.rpc.services.admin.access import AccessService
 from holdfast.rpc.settings import Auth, Tls
-from holdfast.storage.configuration import StoredConfiguration, write_applied
 from holdfast.v1 import access_pb2, log_pb2
-from tests.support import rpc_fakes
-from tests.support.access_kit import grants
-from tests.support.clocks import in_virtual_time
-from tests.support.rpc_fakes import FakeEngine, make_node, raise_level
+from tests.support.rpc_fakes import FakeEngine, make_engine
 
-from .kit import AUTHORITY, Clock, called, change, make_engine
+from .kit import AUTHORITY, Clock, called, change
 
 
 def level_of(engine: FakeEngine, status: Callable[[], LevelStatus]) -> FeatureLevel:
@@ -155,20 +145,6 @@ async def test_grants_count_as_soon_as_they_are_in_the_log() -> None:
     assert policy.allows("root", ADMINISTER)
 
 
-async def test_below_level_11_view_is_neither_granted_nor_advised() -> None:
-    engine = make_engine()
-    content = Configuration((Member("n1"),), 10, "1.1.0").encode()
-    write_applied(engine.store.writer(), StoredConfiguration(2, content))
-    engine.store.commit()
-    node = make_node(engine, auth=Auth(required=True, admins="root"))
-    CALLER.set(Caller("ada", "certificate"))
-    with pytest.raises(PermissionDeniedError, match="holdfast auth allow ada consume group:g"):
-        await node.policy.demand((Need("view", "group", "g"),))
-    request = access_pb2.AllowRequest(grants=grants("ada view *"))
-    with pytest.raises(FailedPreconditionError, match=r"view needs feature level 11.*cluster upgrade"):
-        await AccessService(node).allow(request, 5)
-
-
 async def test_a_cluster_without_an_administrator_says_how_to_name_one() -> None:
     engine = make_engine()
     policy = Policy(engine.store, engine.bridge, Auth(required=True))
@@ -199,25 +175,6 @@ async def test_concurrent_refusals_ask_the_leader_once() -> None:
     assert {type(error) for error in refused} == {UnauthenticatedError}
     assert engine.barriers == before + 2
     book.close()
-
-
-async def test_a_broker_that_is_behind_asks_for_the_feature_level_before_it_refuses(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    engine = rpc_fakes.make_engine()
-    node = rpc_fakes.make_node(engine)
-    node.level = level_of(engine, lambda: LevelStatus(1, 3, rises_at_us=1))
-    service = AccessService(node)
-    revoke = access_pb2.RevokeTokenRequest(id="a" * 12)
-    with pytest.raises(FailedPreconditionError, match="need feature level 3"):
-        await service.revoke_token(revoke, 5)
-
-    async def barrier(timeout: float) -> int:
-        raise_level(engine)
-        return 1
-
-    monkeypatch.setattr(engine.bridge, "barrier", barrier)
-    assert await service.revoke_token(revoke, 5) == access_pb2.RevokeTokenResponse()
 
 
 async def test_no_identity_may_publish_to_the_audit_topic() -> None:
@@ -271,49 +228,3 @@ async def test_long_details_are_left_out_of_the_trail_but_grants_are_not() -> No
     assert len(auditor.encode(AuditEvent("restore", "group:g", long), op)) < 2_000
     with pytest.raises(InvalidArgumentError, match="split the change into several"):
         auditor.encode(AuditEvent("allow", "identity:x", long, whole=True), op)
-
-
-@in_virtual_time
-async def test_an_upgrade_is_waited_for_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("holdfast.rpc.node.feature_level._RISES_S", 0.1)
-    engine, looks = rpc_fakes.make_engine(), []
-
-    def status() -> LevelStatus:
-        looks.append(None)
-        return LevelStatus(2, 3)
-
-    auditor = Auditor(engine.bridge, Trail(engine.store, Clock(), "n1", level_of(engine, status)))
-    seen = []
-    for name in ("a", "b"):
-        op = log_pb2.Op()
-        op.create_topic.name, op.create_topic.partitions = name, 1
-        await auditor.submit(AuditEvent("create topic", f"topic:{name}"), op, 5)
-        seen.append(len(looks))
-    assert seen[0] == seen[1] > 1
-    assert auditor.encode(AuditEvent("x", "y"), op) == encode_op(op)
-
-
-async def test_short_deadlines_do_not_restart_the_wait_for_an_upgrade(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    now = 0.0
-
-    async def sleep(seconds: float) -> None:
-        nonlocal now
-        now += seconds
-        if now % 1 < seconds:  # the deadline of a caller is over
-            raise TimeoutError
-
-    monkeypatch.setattr(
-        "holdfast.rpc.node.feature_level.asyncio",
-        SimpleNamespace(sleep=sleep, get_running_loop=lambda: clock),
-    )
-    clock = SimpleNamespace(time=lambda: now)
-    level = level_of(rpc_fakes.make_engine(), lambda: LevelStatus(2, 3))
-    for _ in range(4):
-        with pytest.raises(TimeoutError):
-            await level.wait()
-    with contextlib.suppress(TimeoutError):
-        await level.wait()
-    await level.wait()
-    assert now < 6

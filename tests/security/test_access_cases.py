@@ -19,9 +19,9 @@ from holdfast.rpc.services.admin.access import AccessService
 from holdfast.rpc.settings import Auth, Tls
 from holdfast.storage import groups
 from holdfast.v1 import access_pb2, bus_pb2, log_pb2
-from tests.support.rpc_fakes import make_node
+from tests.support.rpc_fakes import make_engine, make_node
 
-from .kit import AUTHORITY, Clock, called, change, make_engine
+from .kit import AUTHORITY, Clock, called, change
 
 
 async def test_brokers_need_no_common_name() -> None:

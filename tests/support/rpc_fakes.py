@@ -41,6 +41,9 @@ class FakeEngine:
     def __init__(self, bridge: EngineBridge, store: MemoryStore | None = None) -> None:
         self.bridge = bridge
         self.store = store or MemoryStore()
+        content = Configuration((Member("n1"),), LATEST).encode()
+        write_applied(self.store.writer(), StoredConfiguration(1, content))
+        self.store.commit()
         self.machine = StateMachine()
         self.index = 1
         self.hold = False
@@ -126,21 +129,11 @@ def make_engine() -> FakeEngine:
     return engine
 
 
-def raise_level(engine: FakeEngine) -> None:
-    """Store the latest feature level."""
-    content = Configuration((Member("n1"),), LATEST, "0.3.0").encode()
-    write_applied(engine.store.writer(), StoredConfiguration(1, content))
-    engine.store.commit()
-
-
 def make_node(engine: FakeEngine, clock: Any = None, emit: Any = None, **settings: Any) -> Node:
     """A node over a fake engine, with these sections of the settings."""
     found = Settings(node_id="n1", **settings)
     parts = (engine.store, engine.bridge, engine, clock or SystemClock())
-    node = Node(found, Topology(found), *parts, "1", events=emit)
-    # This engine never raises its level by itself, so a change would wait for that in vain, in real time.
-    node.level._upgrades = True
-    return node
+    return Node(found, Topology(found), *parts, "1", events=emit)
 
 
 class Served:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from holdfast import Record, RejectRecord, subscriber
-from holdfast.chaos.sim.cluster import SimCluster
+from holdfast.chaos.sim.cluster import Asked, SimCluster
 from holdfast.chaos.sim.services import ClientProcess, Front
 from holdfast.client.options import ClientOptions
 from holdfast.cluster.levels import LATEST
@@ -17,6 +17,14 @@ from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.state.machine import StateMachine
 
 OPTIONS = ClientOptions(trace_context=False, delivery_timeout=5.0, timeout=3.0, connect_timeout=3.0)
+
+
+class _Answers(Asked):
+    def __init__(self):
+        self.errors = []
+
+    def ended(self, done):
+        self.errors.append(done.error)
 
 
 class Stage:
@@ -44,6 +52,13 @@ class Stage:
 
     def start(self, node_id: str) -> None:
         self.front.started(self.sim.start(node_id))
+
+    def commit(self, op: bytes) -> None:
+        """Commit an operation through the engine, which takes one also at a level that serves no clients."""
+        leader = self.sim.elect()
+        token = _Answers()
+        leader.engine.propose(op, token, self.sim.world.now + 5)
+        assert self.sim.run_until(lambda: token.errors == [None])
 
     def until(self, task: asyncio.Task[Any], limit: float = 60.0) -> Any:
         assert self.sim.run_until(task.done, limit), task

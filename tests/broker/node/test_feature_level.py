@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
 import pytest
 
 from holdfast.cluster.configuration import Configuration, Member
@@ -51,3 +54,25 @@ async def test_a_value_that_changes_nothing_needs_no_level():
     found, asked = follower(2, 2)
     await found.require(log_pb2.Op(create_topic={"limits": {"priority": records_pb2.PRIORITY_NORMAL}}))
     assert not asked
+
+
+async def test_short_deadlines_do_not_restart_the_wait_for_an_upgrade(monkeypatch):
+    now = 0.0
+
+    async def sleep(seconds):
+        nonlocal now
+        now += seconds
+        if now % 1 < seconds:  # The deadline of a caller is over.
+            raise TimeoutError
+
+    clock = SimpleNamespace(time=lambda: now)
+    monkeypatch.setattr(
+        "holdfast.rpc.node.feature_level.asyncio",
+        SimpleNamespace(sleep=sleep, get_running_loop=lambda: clock),
+    )
+    level = FeatureLevel(MemoryStore(), lambda: LevelStatus(1, LATEST), AsyncMock())
+    for _ in range(5):
+        with pytest.raises(TimeoutError):
+            await level.wait()
+    await level.wait()
+    assert now < 6
