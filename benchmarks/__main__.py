@@ -24,7 +24,10 @@ BENCHMARKS = {
     "security": ("security", "the same work with and without TLS and permissions"),
     "standby": ("standby", "a distant standby: its lag, a switch, a promotion, and its cost when frozen"),
     "telemetry": ("telemetry", "the same work with and without traces and metrics"),
-    "web-process": ("web_process", "what an outbox adds to the start of a web process, beside release 1.1"),
+    "web-process": (
+        "web_process",
+        "what an outbox adds to a web process, beside the last release",
+    ),
 }
 
 

@@ -97,16 +97,13 @@ def weigh(program: str, *, with_outbox: bool, variables: Mapping[str, str]) -> W
         return Weight(seconds, memory([process.pid])[0] / 1e6, modules)
 
 
-OPTIONS = (
-    Option("--rounds", 7, quick=1),
-    Option("--release", released.TENTH_LEVEL, help="the commit to compare with; by default, release 1.1"),
-)
+OPTIONS = (Option("--rounds", 7, quick=1),)
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Print what each outbox adds, with this checkout and with the release."""
+    """Print what each outbox adds, with this checkout and with the last release."""
     options = parse_options(__doc__, OPTIONS, arguments)
-    trees = {"release": released.source(options.release), "this checkout": Path(__file__).parents[1]}
+    trees = {"release": released.source(released.LAST_RELEASE), "this checkout": Path(__file__).parents[1]}
     with tempfile.TemporaryDirectory() as cache:
         compiling = {"PYTHONPYCACHEPREFIX": cache, "PYTHONDONTWRITEBYTECODE": ""}
         variants = {"bare": compiling} | {

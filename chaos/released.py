@@ -15,55 +15,28 @@ from pathlib import Path
 
 #: The last release. Its programs, clients and brokers keep working beside those of this checkout.
 LAST_RELEASE = "61517818"
-
-# Of the earlier releases, only the data keeps working. Tests run them to write that data.
-#: Release 0.1.
-FIRST_RELEASE = "d3debdc"
-#: The last commit whose newest feature level is 2.
-SECOND_LEVEL = "da7ed9b"
-#: Release 0.3.
-THIRD_LEVEL = "644e557"
-#: Release 0.4.
-FOURTH_LEVEL = "486508cd"
-#: Release 0.5.
-FIFTH_LEVEL = "9168d8a7"
-#: Release 0.6.
-SIXTH_LEVEL = "3838263c"
-#: Release 0.7.
-SEVENTH_LEVEL = "7b39e066"
-#: Release 0.8.
-EIGHTH_LEVEL = "c0dd8219"
-#: Release 0.9.
-NINTH_LEVEL = "89f10962"
-#: Release 1.0, whose newest feature level is 9 too.
-FIRST_STABLE = "cd2dda07"
-#: Release 1.1.
-TENTH_LEVEL = "8282c00b"
-#: Release 1.2.
-ELEVENTH_LEVEL = "8cd7f031"
-#: Release 1.3, whose newest feature level is 11 too.
+#: The newest release whose brokers are refused as peers.
 RELEASE_1_3 = "66a49ea1"
-#: For each released feature level, the last release whose newest level it is.
-OF_LEVEL = {
-    1: FIRST_RELEASE,
-    2: SECOND_LEVEL,
-    3: THIRD_LEVEL,
-    4: FOURTH_LEVEL,
-    5: FIFTH_LEVEL,
-    6: SIXTH_LEVEL,
-    7: SEVENTH_LEVEL,
-    8: EIGHTH_LEVEL,
-    9: FIRST_STABLE,
-    10: TENTH_LEVEL,
-    11: LAST_RELEASE,
-}
-#: The newest feature level of every release, in the order of the levels.
+#: The newest feature level of every release, from the oldest release on. Of those before the last one, only
+#: the data keeps working, so tests run them to write that data.
 LEVEL_OF = {
-    commit: level
-    for level, commit in sorted(
-        [*OF_LEVEL.items(), (9, NINTH_LEVEL), (11, ELEVENTH_LEVEL), (11, RELEASE_1_3)]
-    )
+    "d3debdc": 1,  # 0.1
+    "da7ed9b": 2,  # 0.2
+    "644e557": 3,  # 0.3
+    "486508cd": 4,  # 0.4
+    "9168d8a7": 5,  # 0.5
+    "3838263c": 6,  # 0.6
+    "7b39e066": 7,  # 0.7
+    "c0dd8219": 8,  # 0.8
+    "89f10962": 9,  # 0.9
+    "cd2dda07": 9,  # 1.0
+    "8282c00b": 10,  # 1.1
+    "8cd7f031": 11,  # 1.2
+    RELEASE_1_3: 11,
+    LAST_RELEASE: 11,
 }
+#: For each released feature level, the last release whose newest level it is.
+OF_LEVEL = {level: commit for commit, level in LEVEL_OF.items()}
 
 _ROOT = Path(__file__).resolve().parents[1]
 
@@ -72,7 +45,7 @@ class MissingReleaseError(Exception):
     """This checkout lacks the history that a released commit comes from."""
 
 
-def source(commit: str = FIRST_RELEASE) -> Path:
+def source(commit: str) -> Path:
     """The folder that holds the tree of ``commit``; safe to call from several processes at once.
 
     Raises:

@@ -92,8 +92,8 @@ pytest_runtest_setup = pytest_runtest_call
 
 @pytest.fixture(scope="session")
 def released_tree() -> Path:
-    """The source tree of the first release; ``chaos.released.environment`` makes a process use it."""
-    return released.source()
+    """The source tree of the last release; ``chaos.released.environment`` makes a process use it."""
+    return released.source(released.LAST_RELEASE)
 
 
 @pytest.fixture

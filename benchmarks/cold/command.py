@@ -31,18 +31,12 @@ from holdfast.chaos.drills.page_cache import evict
 from holdfast.chaos.processes import LocalCluster
 
 _LIMITS = Limits(512 << 20)
-_VERSIONS = {
-    "1.0": released.FIRST_STABLE,
-    "1.1": released.TENTH_LEVEL,
-    "1.2": released.ELEVENTH_LEVEL,
-    "1.3": released.RELEASE_1_3,
-    "checkout": None,
-}
+_VERSIONS = {"release": released.LAST_RELEASE, "checkout": None}
 OPTIONS = (
     Option("--mb", 400, quick=3, help="megabytes of large records"),
     Option("--steady-mb", 400, quick=40, help="megabytes that steady retention keeps"),
     Option("--parts", ["fresh", "steady"], nargs="+", help="fresh, steady, or both"),
-    Option("--versions", list(_VERSIONS)[-2:], nargs="+", choices=list(_VERSIONS), help="what to measure"),
+    Option("--versions", list(_VERSIONS), nargs="+", choices=list(_VERSIONS), help="what to measure"),
 )
 
 

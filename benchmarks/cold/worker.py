@@ -1,6 +1,6 @@
 """Fills or reads a stopped broker's store, and prints its figures as JSON: ``worker.py JOB DATA_DIR NUMBER``.
 
-It uses only functions that release 1.0 has too, so that all versions run the same program.
+It uses only functions that the last release has too, so that both versions run the same program.
 """
 
 from __future__ import annotations

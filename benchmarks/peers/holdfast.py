@@ -8,7 +8,6 @@ import os
 import time
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from typing import Any
 
 import grpc
 
@@ -23,8 +22,6 @@ _CALLS = 3
 #: Records a consumer may hold: enough that the broker never waits for an acknowledgement.
 _IN_FLIGHT = 100_000
 _TAKE = 5_000
-#: This adapter also runs with the clients of releases before 0.5, which lack the argument.
-_JOIN: dict[str, Any] = {"join": True} if hasattr(holdfast.Batch, "append_times_us") else {}
 
 
 class Cluster(system.Cluster):
@@ -135,7 +132,7 @@ class Client(system.Client):
 
     async def replay(self, topic: str, count: int) -> tuple[int, int]:
         records = size = 0
-        async for batch in self._bus.replay_batches(topic, end=count, **_JOIN):
+        async for batch in self._bus.replay_batches(topic, end=count, join=True):
             values = batch.values
             records += len(values)
             size += sum(map(len, values))

@@ -13,7 +13,6 @@ from holdfast.chaos.drills.progress import Progress
 from holdfast.chaos.drills.scene import Drill, Scene, Target
 from holdfast.chaos.drills.target import LocalTarget
 from holdfast.chaos.s3.servers import FileServer, SeaweedFS
-from holdfast.common.feature_levels import ARCHIVE
 from holdfast.errors import DeadlineExceededError
 
 _LATE_GROUP = "latecomers"
@@ -44,7 +43,6 @@ class Archive(Drill):
             yield
 
     async def run(self, scene: Scene) -> None:
-        await scene.until_level(ARCHIVE.level)
         bus = await scene.load.connect()
         await bus.set_archive(self._store.url)
         await bus.change_topic(scene.load.plan.topic, archive_after_ms=50)

@@ -153,9 +153,7 @@ class BadNight(Drill):
         found = await asyncio.to_thread(judge, group.kinds, group.ledger)
         self._broken += found.counts
         for promise, count in found.counts.items():
-            # The claims of released workers name no attempt, so a change of leader can cost them one.
-            is_excused = promise == "extra-attempt" and self._release is not None
-            scene.require(is_excused, promise, f"{count:,} in {group.name}; {found.examples[promise]}")
+            scene.require(False, promise, f"{count:,} in {group.name}; {found.examples[promise]}")
         died = group.workers.died
         scene.require(not died, "workers-survive", f"see {group.workers.log_name}: {died}")
 

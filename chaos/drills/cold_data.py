@@ -172,7 +172,7 @@ class ColdData(Drill):
         fault.detail = f"{seen} others_cpu={processors.others(map(target.pid, target.nodes)):.0%}"
         scene.say(f"{name}: {fault.detail}")
         if work is not None:
-            for promise, detail in violations(seen, work, self._options.limits, self._options.level):
+            for promise, detail in violations(seen, work, self._options.limits):
                 scene.require(False, promise, f"{name}: {detail}")
         return seen
 

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-import math
 import os
 import shlex
-import time
 import uuid
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -32,9 +30,7 @@ from holdfast.chaos.fleet.on_holdfast import create_topics, outbox_key
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import DeadlineExceededError
 
-_LAST_LEVEL = released.LEVEL_OF[released.LAST_RELEASE]
-#: Release 1.1 is the oldest that the drill runs, and the only one whose leaders may cause repeated calls.
-_LEVEL_OF_1_1 = released.LEVEL_OF[released.TENTH_LEVEL]
+_OLD_LEVEL = released.LEVEL_OF[released.LAST_RELEASE]
 _RATE = 20
 #: Publishers 1 and 26 have outboxes, and the releases take turns, so each release gets one.
 _FEWEST_PUBLISHERS = 27
@@ -54,10 +50,9 @@ class FleetUpgrade(Drill):
     def __init__(self) -> None:
         self._shape = read_shape(_FEWEST_PUBLISHERS)
         self._rate = read_number(os.environ, "DRILL_RATE", _RATE, 1)
-        self._old_level = read_number(os.environ, "DRILL_LEVEL", _LAST_LEVEL, _LEVEL_OF_1_1, _LAST_LEVEL)
 
     def find_releases(self) -> None:
-        self._old = released.source(released.OF_LEVEL[self._old_level])
+        self._old = released.source(released.LAST_RELEASE)
 
     @asynccontextmanager
     async def around(self, target: Target) -> AsyncIterator[None]:
@@ -67,7 +62,7 @@ class FleetUpgrade(Drill):
         yield
 
     async def run(self, scene: Scene) -> None:
-        await scene.until_level(self._old_level)
+        await scene.until_level(_OLD_LEVEL)
         bus = await scene.load.connect()
         await create_topics(bus, self._shape)
         await bus.create_topic(_KEYS_TOPIC, partitions=1, idempotency_ttl="1h")
@@ -76,7 +71,7 @@ class FleetUpgrade(Drill):
             self._shape, endpoints, scene.directory, seed=scene.load.seed, releases=[self._old, None]
         ) as fleet:
             scene.say(f"the fleet runs at {self._rate} events a second: {self._shape}")
-            upgrade = Upgrade(scene, bus, fleet, self._old_level, self._rate)
+            upgrade = Upgrade(scene, bus, fleet, self._old, self._rate)
             for part in (upgrade.take_steps, fleet.finish):
                 try:
                     await part()
@@ -86,19 +81,16 @@ class FleetUpgrade(Drill):
 
 
 class Upgrade:
-    """Takes a cluster of an earlier release through the drill's steps, as its operator would."""
+    """Takes a cluster of the last release through the drill's steps, as its operator would."""
 
-    def __init__(self, scene: Scene, bus: holdfast.Client, fleet: Fleet, old_level: int, rate: int) -> None:
+    def __init__(self, scene: Scene, bus: holdfast.Client, fleet: Fleet, old: Path, rate: int) -> None:
         assert isinstance(scene.target, LocalTarget)
         self._scene, self._target = scene, scene.target
-        self._bus, self._fleet, self._old_level, self._rate = bus, fleet, old_level, rate
-        self._old = released.source(released.OF_LEVEL[old_level])
+        self._bus, self._fleet, self._old, self._rate = bus, fleet, old, rate
         self._founders = list(scene.target.nodes)
         self._backup = shlex.quote(str(scene.directory / "backup"))
         #: The release of the operator's command. None is this checkout.
         self._command_of: Path | None = self._old
-        #: When the last old broker stopped, by the monotonic clock.
-        self._upgraded_at = math.inf
         self._keys: list[bytes] = []
         self._has_backup = False
 
@@ -121,8 +113,7 @@ class Upgrade:
             for topic in ledger.shape.readers
             async for record in self._bus.replay(topic, linearizable=True)
         ]
-        strict_from = self._upgraded_at if self._old_level == _LEVEL_OF_1_1 else -math.inf
-        kinds = add_examples(self._scene, judge_upgrade(ledger, stored, strict_from))
+        kinds = add_examples(self._scene, judge_upgrade(ledger, stored))
         self._scene.facts |= {
             "events": len(ledger.events),
             "events_lost": kinds["lost-event"],
@@ -130,28 +121,23 @@ class Upgrade:
             "records_doubled": kinds["doubled-record"],
             "reordered": kinds["reordered-event"],
             "repeated_calls": kinds["repeated-call"],
-            "repeated_under_old": len(list(repeats(ledger))) - kinds["repeated-call"],
             "client_lag_s": round(ledger.longest_lag(), 2),
         }
 
     async def _roll(self, release: Path | None) -> None:
         """Restart each broker on a release, the leader last, and then install that release's command."""
-        target, highest = self._target, self._old_level if release else LATEST
-        self._upgraded_at = math.inf
+        target, highest = self._target, _OLD_LEVEL if release else LATEST
         for node in [*await target.followers(), await target.leader()]:
             with self._scene.fault("restart", node, "on the old release" if release else "on this release"):
                 await target.stop(node)
-                stopped_at = time.monotonic()
                 target.broker(node).release = release
                 await target.start(node)
                 await self._run("cluster status --wait --timeout 2m")
         self._command_of = release
-        if release is None:
-            self._upgraded_at = stopped_at
         statuses = [await asyncio.to_thread(target.status, node, _STATUS_SECONDS) for node in target.nodes]
         levels = {each and (each.level, each.highest_level) for each in statuses}
         detail = f"the brokers report these levels and highest levels: {levels}"
-        self._scene.require(levels == {(self._old_level, highest)}, "level-waits", detail)
+        self._scene.require(levels == {(_OLD_LEVEL, highest)}, "level-waits", detail)
 
     async def _raise_level(self) -> None:
         with self._scene.fault("upgrade", "all", f"to feature level {LATEST}"):

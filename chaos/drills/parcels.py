@@ -69,7 +69,6 @@ class Parcels(Drill):
             yield
 
     async def run(self, scene: Scene) -> None:
-        await scene.until_level(5)
         bus = await scene.load.connect()
         async with (
             operating(scene, PYTHONPATH=str(_EXAMPLES)) as operator,  # `apply` imports the worker.

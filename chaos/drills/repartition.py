@@ -33,7 +33,6 @@ class Repartition(Drill):
     limit_seconds = None
 
     async def run(self, scene: Scene) -> None:
-        await scene.until_level(5)
         bus = await scene.load.connect()
         groups = [_Group(scene, "partition"), _Group(scene, "key")]
         await bus.create_topic(_OLD, partitions=5)

@@ -29,7 +29,6 @@ class Replay(Drill):
     limit_seconds = 180.0
 
     async def run(self, scene: Scene) -> None:
-        await scene.until_level(4)
         bus = await scene.load.connect()
         await bus.create_topic(OUTPUT)
         group = ReplayedGroup(

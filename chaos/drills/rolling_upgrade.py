@@ -1,4 +1,4 @@
-"""rolling-upgrade."""
+"""Defines the drill ``rolling-upgrade``."""
 
 from __future__ import annotations
 
@@ -9,24 +9,20 @@ from pathlib import Path
 from holdfast.chaos import released
 from holdfast.chaos.drills.scene import Drill, Scene, Target
 from holdfast.chaos.drills.target import LocalTarget
-from holdfast.chaos.security import Security
 
 
 class RollingUpgrade(Drill):
     name = "rolling-upgrade"
-    summary = "one broker after the other goes from the first release to this one, with a step back"
+    summary = "one broker after the other goes from the last release to this one, with a step back"
     needs = frozenset({"processes"})
 
-    def unable(self, target: Target) -> str:
-        return "the first release knows no certificates" if Security.shared() else super().unable(target)
-
     def find_releases(self) -> None:
-        released.source()
+        self._old = released.source(released.LAST_RELEASE)
 
     @asynccontextmanager
     async def around(self, target: Target) -> AsyncIterator[None]:
         for node in target.nodes:
-            _of(target, node, released.source())
+            _of(target, node, self._old)
         yield
 
     async def run(self, scene: Scene) -> None:
@@ -34,7 +30,7 @@ class RollingUpgrade(Drill):
         leader = await scene.target.leader()
         await self._restart(scene, first, None)
         # As long as one broker is of the old release, the others can return to it.
-        await self._restart(scene, first, released.source())
+        await self._restart(scene, first, self._old)
         for node in (first, *others, leader):
             await self._restart(scene, node, None)
         with scene.fault("upgrade", "all", "to the rules of this release"):
@@ -43,7 +39,7 @@ class RollingUpgrade(Drill):
         await scene.settle(0.5)
 
     async def _restart(self, scene: Scene, node: str, release: Path | None) -> None:
-        what = "to this release" if release is None else "back to the first release"
+        what = "to this release" if release is None else "back to the last release"
         with scene.fault("restart", node, what):
             await scene.target.stop(node)
             _of(scene.target, node, release)

@@ -13,7 +13,6 @@ class Routing(Drill):
     needs = frozenset({"kill"})
 
     async def run(self, scene: Scene) -> None:
-        await scene.until_level(4)
         bus, source = await scene.load.connect(), scene.load.plan.topic
         for name, where, new_key in (("keyed", "key != ''", None), ("joined", None, "size(key)")):
             await bus.create_topic(name, partitions=3)

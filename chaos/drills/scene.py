@@ -135,7 +135,7 @@ class Drill:
         return f"target {target.kind} lacks here: {', '.join(missing)}" if missing else ""
 
     def find_releases(self) -> None:
-        """Look up the trees of the older releases that the drill runs, if there are any.
+        """Look up the trees of the other releases that the drill runs, if there are any.
 
         Raises:
             MissingReleaseError: this checkout lacks one of them.

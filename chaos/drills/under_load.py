@@ -24,7 +24,6 @@ class UnderLoad(Drill):
             yield
 
     async def run(self, scene: Scene) -> None:
-        await scene.until_level(3)
         crowds = Crowds(scene)
         try:
             await self.press(scene, crowds, Gauges(scene))

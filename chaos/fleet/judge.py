@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -35,18 +34,15 @@ def judge(ledger: Ledger) -> list[Violation]:
     return [*_starved(ledger), *_failed(ledger), *_lost(ledger), *_reordered(ledger), *_repeated(ledger)]
 
 
-def judge_upgrade(ledger: Ledger, stored: Iterable[Event], upgraded_at: float) -> list[Violation]:
-    """Return all violations of a run that began on the brokers of an earlier release.
+def judge_upgrade(ledger: Ledger, stored: Iterable[Event]) -> list[Violation]:
+    """Return all violations of a run that began on the brokers of the last release.
 
     Args:
         stored: the records of the fleet's topics at the end.
-        upgraded_at: when the last broker of release 1.1 stopped. A call that began earlier may be repeated,
-            because a new leader of that release expels healthy members.
     """
-    failed, repeated = list(_failed(ledger)), list(_repeated(ledger, upgraded_at))
+    failed, repeated = list(_failed(ledger)), list(_repeated(ledger))
     # Starved clients can time out and repeat calls. If they did neither, their lag does not spoil the run.
-    lag_counts_from = -math.inf if failed else upgraded_at
-    starved = _starved(ledger, lag_counts_from) if failed or repeated else ()
+    starved = _starved(ledger) if failed or repeated else ()
     records = _not_stored_once(ledger, Counter(stored))
     return [*starved, *failed, *_lost(ledger), *_reordered(ledger), *repeated, *records]
 
@@ -71,8 +67,8 @@ def starvation_explains(broken: Collection[str]) -> bool:
     return "clients-keep-up" in broken and _EFFECTS_OF_STARVATION.issuperset(broken)
 
 
-def _starved(ledger: Ledger, since: float = -math.inf) -> Iterator[Violation]:
-    worst = max((lag for lag in ledger.lags if lag.at >= since), key=lambda lag: lag.seconds, default=None)
+def _starved(ledger: Ledger) -> Iterator[Violation]:
+    worst = max(ledger.lags, key=lambda lag: lag.seconds, default=None)
     if worst is not None and worst.seconds >= LAG_SECONDS:
         detail = (
             f"an event loop of the clients was {worst.seconds:.1f} s late, so this run does not count; "
@@ -140,10 +136,8 @@ def _may_repeat(earlier: Call, later: Call, deadlines: Mapping[str, float]) -> b
     return deadline is not None and deadline - _ROUNDING_SECONDS <= min(earlier.ended, later.began)
 
 
-def _repeated(ledger: Ledger, since: float = -math.inf) -> Iterator[Violation]:
+def _repeated(ledger: Ledger) -> Iterator[Violation]:
     for earlier, later in repeats(ledger):
-        if earlier.began < since:
-            continue
         gap = later.began - earlier.ended
         state = "still ran" if gap < 0 else f"was {earlier.outcome} {gap:.2f} s before"
         detail = (

@@ -101,7 +101,7 @@ def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="make kubernetes-test", description=__doc__)
     parser.add_argument("--context", default="", help="the kubectl context of the cluster; required")
     parser.add_argument("--image", default="holdfast:local", help="the image of this checkout")
-    parser.add_argument("--old-image", default="holdfast:1.3.0", help="the image of the last release")
+    parser.add_argument("--old-image", default="holdfast:1.4.0", help="the image of the last release")
     parser.add_argument("--steps", type=_step_names, default="upgrade,rollout,drain,lost-volume,vacuum")
     parser.add_argument("--rollouts", type=int, default=1)
     parser.add_argument("--drains", type=int, default=3)

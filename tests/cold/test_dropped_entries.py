@@ -1,28 +1,12 @@
 """Cold log entries are listed instead of deleted. The list deletes nothing wanted, and leaks nothing."""
 
-import os
-import subprocess
-import sys
-
 import pytest
 
-from holdfast.chaos import released
 from holdfast.cluster.erasure.vacuum import vacuum
 from holdfast.cluster.raft.disk_reads import DiskReads
 from holdfast.storage import journal, references, snapshot
 from holdfast.storage.port import Table
 from tests.cold.cold_files import append
-
-_SWEEP = """
-import pathlib, sys
-from holdfast.storage import identity, journal
-assert not hasattr(journal, "dropped")
-store = identity.open_store(pathlib.Path(sys.argv[1]), "c", "n1", 1 << 30)
-while journal.trim_to(store.writer(), 0, 0, 8) == 8:
-    pass
-store.commit()
-store.close()
-"""
 
 
 @pytest.fixture
@@ -85,13 +69,3 @@ def test_a_vacuum_keeps_neither_the_list_nor_its_entries(store):
         [],
         [],
     )
-
-
-def test_release_1_0_deletes_the_listed_entries_after_a_rollback(stores, store):
-    store.close()
-    env = os.environ | released.environment(released.source(released.FIRST_STABLE))
-    subprocess.run([sys.executable, "-c", _SWEEP, store.path.parent], env=env, check=True)
-    store = stores.open()
-    assert entries(store) == list(range(22, 42))
-    delete_all(store)
-    assert entries(store) == list(range(22, 42))

@@ -26,7 +26,9 @@ Outcomes = Mapping[str, Sequence[str]]
 
 def run(release: Path, tree: Path, arguments: Sequence[str]) -> Outcomes:
     """Copy a release to the new folder ``tree``, with today's product instead of its own, and run pytest."""
-    shutil.copytree(release, tree, ignore=lambda at, _: _PRODUCT if Path(at) == release else ["__pycache__"])
+    # With the release's metadata, today's product would report the release's version.
+    own = [*_PRODUCT, *(folder.name for folder in release.glob("*.dist-info"))]
+    shutil.copytree(release, tree, ignore=lambda at, _: own if Path(at) == release else ["__pycache__"])
     for name in _PRODUCT:
         (tree / name).symlink_to(ROOT / name)
     # The programs that tests start in other folders import the installed Holdfast.

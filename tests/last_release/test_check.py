@@ -1,6 +1,7 @@
 """The check chooses a release's public tests, gives them today's product, and judges each failure."""
 
 import re
+from importlib.metadata import version
 from textwrap import dedent
 
 import pytest
@@ -55,7 +56,7 @@ def test_a_test_is_chosen_by_what_it_uses(release, line, others, is_chosen):
 def test_old_tests_and_their_programs_get_todays_product(release, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     source = f"""
-        import os, subprocess, sys, pytest, holdfast
+        import importlib.metadata, os, subprocess, sys, pytest, holdfast
 
         def test_product(tmp_path):
             command = [sys.executable, "-c", "import holdfast; print(holdfast.__file__, end='')"]
@@ -63,6 +64,7 @@ def test_old_tests_and_their_programs_get_todays_product(release, tmp_path, monk
             for file in holdfast.__file__, *of_programs:
                 assert os.path.samefile(file, {str(check.ROOT / "holdfast/__init__.py")!r})
 
+        def test_version(): assert importlib.metadata.version("holdfast") == {version("holdfast")!r}
         def test_broken(): raise ValueError("changed")
         def test_broken_end(request): request.addfinalizer(test_broken)
         def test_skipped(): pytest.skip("no server")
@@ -71,6 +73,7 @@ def test_old_tests_and_their_programs_get_todays_product(release, tmp_path, monk
     gone = "tests/topics/test_gone.py"
     files = {
         FILE: source,
+        "holdfast-0.1.0.dist-info/METADATA": "Name: holdfast\nVersion: 0.1.0\n",
         gone: "from holdfast import gone\ndef test_it(): pass",
         "tests/topics/test_internal.py": "import holdfast.storage.gone\ndef test_it(): pass",
     }
@@ -80,6 +83,7 @@ def test_old_tests_and_their_programs_get_todays_product(release, tmp_path, monk
     assert "cannot import name 'gone'" in message
     assert outcomes == {
         f"{FILE}::test_product": ["passed", ""],
+        f"{FILE}::test_version": ["passed", ""],
         f"{FILE}::test_broken": ["failed", "ValueError: changed", "test_broken"],
         f"{FILE}::test_broken_end": ["failed", "ValueError: changed", "test_broken"],
         f"{FILE}::test_skipped": ["skipped", "no server"],

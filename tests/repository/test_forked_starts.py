@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from tests.support.forked_starts import may_differ
 from tests.support.waiting import eventually_sync
@@ -93,10 +92,10 @@ def test_a_command_has_its_own_streams_folder_and_variables(endpoint, tmp_path, 
     assert b"no-such-command" in error
 
 
-def test_a_released_broker_and_other_variables_get_a_true_start(tmp_path):
+def test_a_released_broker_and_other_variables_get_a_true_start(tmp_path, released_tree):
     cluster = LocalCluster(tmp_path, size=1)
     broker = cluster.brokers["n1"]
-    for broker.release, more in ((released.source(), {}), (None, {"TZ": "Asia/Tokyo"})):
+    for broker.release, more in ((released_tree, {}), (None, {"TZ": "Asia/Tokyo"})):
         broker.env |= more
         broker.start()
         try:

@@ -1,27 +1,23 @@
-"""The commands, options, settings, metrics and errors in the reference of each release still exist."""
+"""The commands, options, settings, metrics and errors in the reference of the last release still exist."""
 
 import re
 from pathlib import Path
 
 import pytest
 
-from holdfast.chaos import released
 from holdfast.cli.framework.addressing import resolve
 from holdfast.cli.run import command_tree
 
 ROOT = Path(__file__).resolve().parents[2]
-#: The generated reference began with release 0.4.
-RELEASES = [commit for commit, level in released.LEVEL_OF.items() if level >= 4]
 
 
 def page(tree, name):
     return (tree / f"docs/reference/{name}.md").read_text()
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_commands_keep_their_options(release):
+def test_commands_keep_their_options(released_tree):
     tree, then, now = command_tree(), set(), set()
-    for section in page(released.source(release), "commands").split("\n## holdfast ")[1:]:
+    for section in page(released_tree, "commands").split("\n## holdfast ")[1:]:
         name = section.partition("\n")[0]
         command, left_over = resolve(tree, name.split())
         assert not left_over, name
@@ -34,8 +30,7 @@ def test_commands_keep_their_options(release):
 
 
 @pytest.mark.parametrize("name", ["settings", "metrics", "errors"])
-@pytest.mark.parametrize("release", RELEASES)
-def test_the_reference_keeps_each_name(release, name):
-    then = set(re.findall(r"(?m)^\| `([\w.-]+)", page(released.source(release), name)))
+def test_the_reference_keeps_each_name(released_tree, name):
+    then = set(re.findall(r"(?m)^\| `([\w.-]+)", page(released_tree, name)))
     assert len(then) > 20
     assert then - set(re.findall(r"`([\w.-]+)", page(ROOT, name))) == set()

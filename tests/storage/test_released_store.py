@@ -1,4 +1,4 @@
-"""The first release and this one open each other's data, until the feature level rises."""
+"""This release opens the first one's store. The last one opens this one's, until the feature level rises."""
 
 from __future__ import annotations
 
@@ -32,6 +32,12 @@ def run(folder: Path, value: str = "", *, tree: Path | None = None) -> str:
     return done.stdout or done.stderr
 
 
+def test_a_store_of_the_first_release_opens_with_its_write_ahead_log(tmp_path: Path) -> None:
+    written = run(tmp_path, "a", tree=released.source(released.OF_LEVEL[FIRST]))
+    assert written.count("\n") > 5
+    assert run(tmp_path) == written
+
+
 def test_a_store_goes_from_release_to_release_and_back(released_tree: Path, tmp_path: Path) -> None:
     written = run(tmp_path, "a", tree=released_tree)
     assert written.count("\n") > 5
@@ -43,11 +49,11 @@ def test_a_store_goes_from_release_to_release_and_back(released_tree: Path, tmp_
 
 
 @pytest.mark.parametrize("committed", [True, False])
-def test_the_first_release_refuses_a_store_of_a_later_level(
+def test_the_last_release_refuses_a_store_of_a_later_level(
     released_tree: Path, tmp_path: Path, committed: bool
 ) -> None:
     written = run(tmp_path, "a", tree=released_tree)
-    for level, answer in ((LATEST, "start it with the newer version of Holdfast"), (FIRST, written)):
+    for level, answer in ((LATEST, "start it with Holdfast 2.0.0 or later"), (FIRST, written)):
         store = open_store(tmp_path, "c", "n1", 64 * MIB, map_size=64 * MIB)
         mark_store(store.writer(), level)
         if committed:

@@ -1,23 +1,64 @@
-"""Restarts broker processes with another release, and waits for the feature level."""
+"""Lets an earlier release write data, restarts brokers with another release, and waits for the level."""
 
 from __future__ import annotations
 
+import os
 import shutil
+import subprocess
+import sys
+import textwrap
 from collections.abc import Callable
 from pathlib import Path
 
+from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
+from holdfast.cluster.levels import FIRST
 from tests.support.waiting import eventually_sync
+
+_PROGRAM = """
+import asyncio, sys, holdfast
+
+async def main():
+    async with holdfast.connect(sys.argv[1], connect_timeout=40) as bus:
+{}
+
+asyncio.run(main())
+"""
+
+
+def run_client(release: Path | None, cluster: LocalCluster, statements: str) -> None:
+    """Run statements in the cluster's folder. ``bus`` is the client of a release, or of the working tree."""
+    program = _PROGRAM.format(textwrap.indent(textwrap.dedent(statements), " " * 8))
+    subprocess.run(
+        [sys.executable, "-c", program, ",".join(cluster.endpoints)],
+        env=os.environ | (released.environment(release) if release else {}),
+        cwd=cluster.brokers["n1"].data_dir.parent,
+        check=True,
+        timeout=90,
+    )
+
+
+def write_with(commit: str, cluster: LocalCluster, statements: str) -> None:
+    """Start a release's brokers, let its client run statements at its newest level, and kill the brokers.
+
+    The cluster's next start runs the working tree.
+    """
+    tree = released.source(commit)
+    for broker in cluster.brokers.values():
+        broker.release = tree
+    with cluster:
+        # The first release reports no level.
+        if (level := released.LEVEL_OF[commit]) > FIRST:
+            wait_level(cluster, level)
+        run_client(tree, cluster, statements)
+    for broker in cluster.brokers.values():
+        broker.release = None
 
 
 def run(cluster: LocalCluster, node_id: str, release: Path | None) -> None:
     """Start a broker with the code of ``release`` (None: of the working tree)."""
     broker = cluster.brokers[node_id]
     broker.release = release
-    if release is None:
-        broker.env.setdefault("HOLDFAST_UPGRADE_WAIT_MS", "200")
-    else:
-        broker.env.pop("HOLDFAST_UPGRADE_WAIT_MS", None)  # a setting it does not know
     broker.start()
     cluster.wait_serving(node_id)
 

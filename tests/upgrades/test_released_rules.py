@@ -58,7 +58,7 @@ NEVER_REFUSED = {"expire_producers", "expire_marks", "sweep"}
 
 
 @pytest.fixture(params=sorted(released.OF_LEVEL))
-def released_level(request: pytest.FixtureRequest, released_tree: Path) -> tuple[int, Path]:
+def released_level(request: pytest.FixtureRequest) -> tuple[int, Path]:
     """A feature level, and the source of a release whose newest one it is."""
     return request.param, released.source(released.OF_LEVEL[request.param])
 

@@ -12,7 +12,7 @@ from holdfast.chaos.cgroups import Limits
 from holdfast.chaos.drills.variables import read_number, read_steps
 from holdfast.cluster.levels import LATEST
 
-_LOWEST_LEVEL = released.LEVEL_OF[released.FIRST_STABLE]
+_LOWEST_LEVEL = released.LEVEL_OF[released.LAST_RELEASE]
 
 
 class Options(NamedTuple):
@@ -30,7 +30,7 @@ class Options(NamedTuple):
     @property
     def release(self) -> str | None:
         """Return the commit of the release that writes the data, or None if this checkout writes it."""
-        return None if self.upgrades and self.level == LATEST else released.OF_LEVEL[self.level]
+        return None if self.upgrades and self.level == LATEST else released.LAST_RELEASE
 
 
 def read_options(variables: Mapping[str, str], steps: Collection[str]) -> Options:
@@ -41,7 +41,7 @@ def read_options(variables: Mapping[str, str], steps: Collection[str]) -> Option
     """
     number = partial(read_number, variables)
     upgrades = bool(number("DRILL_UPGRADE", 1, 0, 1))
-    highest = LATEST if upgrades else max(released.OF_LEVEL)
+    highest = LATEST if upgrades else _LOWEST_LEVEL
     cgroup = variables.get("DRILL_CGROUP")
     return Options(
         data_bytes=number("DRILL_MB", 1_000, 10) * 10**6,

@@ -6,16 +6,13 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from holdfast.chaos.cgroups import Limits
-from holdfast.chaos.drills.cold.data import BATCH_BYTES
-from holdfast.common.feature_levels import PIECES
 
 SLOWEST_LIVE_S = 0.5
 #: Any step may read this much for index pages, and for the live clients.
 _SPARE_BYTES, _SPARE_READS = 30_000_000, 2_000
 #: At 3,000 reads a second, reads of this size give 70 MB/s.
 _BULK_READ_BYTES = 23_000
-#: Without pieces, a scattered record costs its whole log entry.
-_RECORD_BYTES, _WHOLE_RECORD_BYTES, _RECORD_READS = 100_000, 2 * BATCH_BYTES, 6
+_RECORD_BYTES, _RECORD_READS = 100_000, 6
 _KEY_BYTES, _KEY_READS = 16_384, 2
 #: A step may take a multiple of the disk's time, because background jobs rest between their steps.
 _SPARE_S, _DISK_TIMES = 30.0, 5
@@ -49,10 +46,9 @@ class Figures(NamedTuple):
         )
 
 
-def violations(seen: Figures, work: Work, limits: Limits, level: int) -> Iterator[tuple[str, str]]:
+def violations(seen: Figures, work: Work, limits: Limits) -> Iterator[tuple[str, str]]:
     """Yield the name and the details of each promise that a step has broken."""
-    record_bytes = _RECORD_BYTES if level >= PIECES.level else _WHOLE_RECORD_BYTES
-    size = _SPARE_BYTES + 2 * work.bulk_bytes + work.records * record_bytes + work.keys * _KEY_BYTES
+    size = _SPARE_BYTES + 2 * work.bulk_bytes + work.records * _RECORD_BYTES + work.keys * _KEY_BYTES
     reads = _SPARE_READS + work.bulk_bytes // _BULK_READ_BYTES
     reads += work.records * _RECORD_READS + work.keys * _KEY_READS
     seconds = _SPARE_S + _DISK_TIMES * max(size / limits.bytes_per_s, reads / limits.reads_per_s)

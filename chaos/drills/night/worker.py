@@ -1,4 +1,4 @@
-"""Runs a worker of the drill ``bad-night``. It also runs on the clients of release 1.3.
+"""Runs a worker of the drill ``bad-night``. It also runs on the clients of the last release.
 
 The last arguments are the endpoints, the group, its ledger, and either ``fail`` or ``work``.
 """

@@ -21,6 +21,7 @@ from tests.support.advice import printed_commands
 from tests.support.archiving_broker import KEY, archiving, files, holds_key, running
 from tests.support.brokers import three
 from tests.support.shell import command_line
+from tests.support.upgrading import write_with
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.not_with_secure("starts brokers and clients with settings of its own")
@@ -280,21 +281,21 @@ async def test_every_leader_knows_the_damage_that_a_follower_has_met(tmp_path):
 
 async def test_data_of_release_0_5_can_be_repaired_and_restored_with_a_gap(tmp_path):
     cluster = LocalCluster(tmp_path, size=1, settings={"HOLDFAST_MAINTENANCE_INTERVAL_MS": "200"})
-    broker, backup = cluster.brokers["n1"], tmp_path / "backup"
-    broker.release = released.source(released.FIFTH_LEVEL)
+    backup = tmp_path / "backup"
+    archive_and_back_up = f"""
+        await bus.set_archive({str(tmp_path / "archive")!r})
+        await bus.create_topic("old", partitions=1, archive_after_ms=1)
+        await bus.publish("old", b"1")
+        while not (await bus.archive_status()).topics[0].records:
+            await asyncio.sleep(0.05)
+        await bus.backup("backup")
+    """
+    await asyncio.to_thread(write_with, released.OF_LEVEL[5], cluster, archive_and_back_up)
+    next((tmp_path / "archive").rglob("*.chunks")).unlink()
     with cluster:
         async with holdfast.connect(cluster.endpoints) as bus:
-            stored = await archive_one_record(bus, tmp_path / "archive")
-            await bus.backup(backup)
-            stored.unlink()
-            with pytest.raises(FailedPreconditionError, match="upgrade the brokers"):
-                await bus.repair_archive(await bus.verify_archive(), backup)
-            broker.kill()
-            broker.release = None
-            await asyncio.to_thread(cluster.start)
             await eventually(bus.archive_status, lambda it: it.damaged_objects, interval=0.05)
-            with pytest.raises(FailedPreconditionError, match="feature level 6"):
-                await bus.forget_archived(report := await bus.verify_archive())
+            report = await bus.verify_archive()
             assert await bus.repair_archive(report, backup) == []
             assert (await bus.archive_status()).damaged_objects == 0
     flip(next(backup.glob("archive/*")))

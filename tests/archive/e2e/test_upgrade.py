@@ -1,4 +1,4 @@
-"""Upgrades the brokers of release 0.5 one by one, while they archive, erase and feed a standby."""
+"""Upgrades the brokers of the last release one by one, while they archive, erase and feed a standby."""
 
 import pytest
 
@@ -22,22 +22,11 @@ def values_at(broker):
 
 @pytest.mark.release
 @pytest.mark.timeout(240)
-@pytest.mark.usefixtures("released_tree")
-@pytest.mark.parametrize(
-    "release",
-    [
-        released.FIFTH_LEVEL,
-        released.FIRST_STABLE,
-        released.TENTH_LEVEL,
-        released.ELEVENTH_LEVEL,
-        released.LAST_RELEASE,
-    ],
-)
-def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path, release):
-    old, folder, kept = released.source(release), tmp_path / "archive", []
-    cluster = LocalCluster(
-        tmp_path, settings={"HOLDFAST_SITE": "east", "HOLDFAST_MAINTENANCE_INTERVAL_MS": "200"}
-    )
+def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path, released_tree):
+    old, folder, kept = released_tree, tmp_path / "archive", []
+    level = released.LEVEL_OF[released.LAST_RELEASE]
+    soon = {"HOLDFAST_MAINTENANCE_INTERVAL_MS": "200", "HOLDFAST_UPGRADE_WAIT_MS": "200"}
+    cluster = LocalCluster(tmp_path, settings={"HOLDFAST_SITE": "east", **soon})
     for broker in cluster.brokers.values():
         broker.release = old
 
@@ -56,7 +45,7 @@ def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path, release):
         archive([*values, SECRET], [*values, KEY])
 
     with cluster, holdfast.connect_sync(cluster.endpoints) as bus:
-        wait_level(cluster, released.LEVEL_OF[release])
+        wait_level(cluster, level)
         standby = cluster.start_waiting(site="west", settings=released.environment(old))
         bus.add_broker("n4", client=standby.client_address, peer=standby.peer_address)
         cluster.admit("n4")
@@ -74,7 +63,7 @@ def test_a_cluster_with_an_archive_and_a_standby_is_upgraded(tmp_path, release):
         for node_id in "n2", "n3", "n1":
             restart(cluster, node_id, None)
         work_under("n2")
-        assert cluster.status("n2").level == released.LEVEL_OF[release], "the standby holds the level back"
+        assert cluster.status("n2").level == level, "the standby holds the level back"
         assert values_at(standby) == sorted([*kept, SECRET])
 
         del standby.env["PYTHONPATH"]

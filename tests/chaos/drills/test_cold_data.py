@@ -18,22 +18,21 @@ HEALTHY = Figures(2.0, 70_000_000, 2_200, 0.05, 0.06, 0, 0)
 
 
 @pytest.mark.parametrize(
-    ("change", "level", "broken"),
+    ("change", "broken"),
     [
-        ({}, 10, []),
-        ({"reads": None}, 10, []),
-        ({"elections": 1}, 10, ["load-causes-no-election"]),
-        ({"watchdog": 1}, 10, ["watchdog-stays-silent"]),
-        ({"publish_s": 0.6}, 9, ["live-clients-are-served"]),
-        ({"delivery_s": 0.6}, 9, ["live-clients-are-served"]),
-        ({"read_bytes": 262_000_000}, 9, []),
-        ({"read_bytes": 262_000_000}, 10, ["reads-are-bounded"]),
-        ({"reads": 16_000}, 10, ["reads-are-bounded"]),
-        ({"seconds": 60}, 10, ["step-ends-in-time"]),
+        ({}, []),
+        ({"reads": None}, []),
+        ({"elections": 1}, ["load-causes-no-election"]),
+        ({"watchdog": 1}, ["watchdog-stays-silent"]),
+        ({"publish_s": 0.6}, ["live-clients-are-served"]),
+        ({"delivery_s": 0.6}, ["live-clients-are-served"]),
+        ({"read_bytes": 262_000_000}, ["reads-are-bounded"]),
+        ({"reads": 16_000}, ["reads-are-bounded"]),
+        ({"seconds": 60}, ["step-ends-in-time"]),
     ],
 )
-def test_each_figure_is_judged(change, level, broken):
-    found = violations(HEALTHY._replace(**change), Work(records=1_000), LIMITS, level)
+def test_each_figure_is_judged(change, broken):
+    found = violations(HEALTHY._replace(**change), Work(records=1_000), LIMITS)
     assert [promise for promise, _ in found] == broken
 
 
@@ -42,7 +41,7 @@ def test_data_is_read_before_it_is_deleted():
 
 
 @pytest.mark.parametrize(
-    ("name", "value"), [("MB", "1GB"), ("LEVEL", "8"), ("STEPS", "bluk"), ("BROKERS", "0")]
+    ("name", "value"), [("MB", "1GB"), ("LEVEL", "10"), ("STEPS", "bluk"), ("BROKERS", "0")]
 )
 def test_a_wrong_option_is_named(name, value):
     with pytest.raises(InvalidArgumentError, match=f"DRILL_{name} .*{value}"):
@@ -100,7 +99,7 @@ def test_a_limit_that_the_machine_refuses_is_named(mount):
     ("variables", "release"),
     [
         ({}, None),
-        ({"DRILL_LEVEL": "9"}, released.FIRST_STABLE),
+        ({"DRILL_LEVEL": "11"}, released.LAST_RELEASE),
         ({"DRILL_UPGRADE": "0"}, released.LAST_RELEASE),
     ],
 )

@@ -28,11 +28,10 @@ def drill(tmp_path, monkeypatch):
 
 
 @pytest.mark.release
-@pytest.mark.usefixtures("released_tree")
-def test_the_drill_sees_that_release_1_0_reads_too_much(drill, monkeypatch):
-    monkeypatch.setattr("holdfast.chaos.drills.cold.verdict._WHOLE_RECORD_BYTES", 100_000)
-    level = released.LEVEL_OF[released.FIRST_STABLE]
-    _, broken = drill(mb=200, brokers=1, level=level, upgrade=0, steps="scattered")
+def test_the_drill_sees_real_reads_above_its_limit(drill, monkeypatch):
+    for name in ("_SPARE_BYTES", "_RECORD_BYTES"):
+        monkeypatch.setattr(f"holdfast.chaos.drills.cold.verdict.{name}", 100)
+    _, broken = drill(mb=50, brokers=1, steps="scattered")
     assert broken == {"reads-are-bounded"}
 
 
@@ -44,6 +43,7 @@ def test_old_data_is_copied_and_removed_with_few_reads_and_no_election(drill):
 
 @pytest.mark.release
 @pytest.mark.usefixtures("released_tree")
-def test_the_data_of_release_1_0_is_read_at_its_level(drill):
-    facts, broken = drill(mb=50, keys=5_000, brokers=1, level=9, steps="replays,keys")
-    assert (facts.get("level"), broken) == (9, set())
+def test_the_data_of_the_last_release_is_read_at_its_level(drill):
+    level = released.LEVEL_OF[released.LAST_RELEASE]
+    facts, broken = drill(mb=50, keys=5_000, brokers=1, level=level, steps="replays,keys")
+    assert (facts.get("level"), broken) == (level, set())

@@ -1,18 +1,14 @@
 """The drill ``fleet-upgrade``, small, on real brokers and clients of two releases."""
 
 import asyncio
-import sqlite3
-from contextlib import closing
 
 import pytest
 
-from holdfast.chaos import released
 from holdfast.chaos.drills.fleet_upgrade import FleetUpgrade, Upgrade
 from holdfast.chaos.drills.stage import perform
 from holdfast.chaos.drills.target import LocalTarget
 from holdfast.chaos.fleet.judge import starvation_explains
 from holdfast.chaos.security import all_secure
-from holdfast.outbox import SqliteOutbox
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1200), pytest.mark.usefixtures("released_tree")]
 
@@ -38,9 +34,7 @@ def drill(tmp_path, monkeypatch):
     return run
 
 
-@pytest.mark.parametrize("release", [released.TENTH_LEVEL, released.LAST_RELEASE])
-def test_a_small_fleet_of_two_releases_survives_all_steps(drill, monkeypatch, release):
-    monkeypatch.setenv("DRILL_LEVEL", str(released.LEVEL_OF[release]))
+def test_a_small_fleet_of_two_releases_survives_all_steps(drill):
     facts, broken = drill()
     if starvation_explains(broken):
         pytest.skip("the machine has starved the clients, so the run does not count")
@@ -59,20 +53,3 @@ def test_the_drill_sees_a_real_loss_and_a_real_double(drill, monkeypatch):
     facts, broken = drill()
     assert broken >= {"missing-record", "doubled-record"}
     assert (facts["records_missing"], facts["records_doubled"]) == (1, 1)
-
-
-def test_the_two_outboxes_make_the_keys_of_release_1_1_and_of_this_one(drill, monkeypatch, tmp_path):
-    paths = [tmp_path / f"outbox-{number}.db" for number in (26, 1)]
-    for path in paths:
-        with closing(sqlite3.connect(path)) as database:
-            SqliteOutbox().create(database)
-            database.executescript(
-                "CREATE TABLE seen (bytes); CREATE TRIGGER note AFTER INSERT ON holdfast_outbox "
-                "BEGIN INSERT INTO seen VALUES (length(NEW.token)); END"
-            )
-    monkeypatch.setenv("DRILL_LEVEL", "10")
-    monkeypatch.setattr(Upgrade, "take_steps", Upgrade._repeat_keys)
-    assert drill()[1] == set()
-    for path, length in zip(paths, (16, 24), strict=True):
-        with closing(sqlite3.connect(path)) as database:
-            assert set(database.execute("SELECT bytes FROM seen")) == {(length,)}

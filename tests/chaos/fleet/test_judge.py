@@ -151,8 +151,8 @@ def test_a_delay_lasts_from_the_due_time_to_the_first_call_and_jobs_have_none():
     assert (ledger.jobs_running(10), ledger.jobs_running(14)) == (1, 0)
 
 
-def broken_upgrade(calls, stored, *notes, upgraded_at=10):
-    return [each.promise for each in judge_upgrade(ledger_of(calls, *notes), stored, upgraded_at)]
+def broken_upgrade(calls, stored, *notes):
+    return [each.promise for each in judge_upgrade(ledger_of(calls, *notes), stored)]
 
 
 @pytest.mark.parametrize(
@@ -168,12 +168,11 @@ def test_after_an_upgrade_each_event_is_stored_once(stored, expected):
     assert broken_upgrade([call(FIRST, 1, 2), call(SECOND, 3, 4)], stored) == expected
 
 
-@pytest.mark.parametrize(("began", "expected"), [(9.9, []), (10, ["repeated-call"])])
-def test_an_upgrade_may_repeat_only_a_call_that_began_under_an_old_broker(began, expected):
-    assert broken_upgrade([call(FIRST, began, 11), call(FIRST, 12, 13)], [FIRST]) == expected
+def test_an_upgrade_may_repeat_no_call():
+    assert broken_upgrade([call(FIRST, 1, 2), call(FIRST, 3, 4)], [FIRST]) == ["repeated-call"]
 
 
-def test_old_brokers_excuse_no_other_violation():
+def test_an_upgrade_has_the_violations_of_any_run():
     calls = [call(SECOND, 1, 2), call(FIRST, 3, 4), call(OTHER, 5, 6, "failed")]
     found = broken_upgrade(calls, [FIRST, SECOND, OTHER], Failure(1, "refused"))
     assert found == ["client-failed", "lost-event", "reordered-event"]
@@ -186,5 +185,4 @@ def test_starved_clients_spoil_an_upgrade_only_if_they_can_explain_a_violation()
         "clients-keep-up",
         "client-failed",
     ]
-    assert broken_upgrade(twice, [FIRST], Lag(5, 2)) == ["repeated-call"]
     assert broken_upgrade(twice, [FIRST], Lag(12, 2)) == ["clients-keep-up", "repeated-call"]

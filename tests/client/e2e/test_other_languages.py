@@ -48,7 +48,7 @@ def test_node_publishes_consumes_with_acks_and_replays(tmp_path: Path) -> None:
 @pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("node_modules")
-def test_the_node_client_of_the_first_release_works_unchanged(tmp_path: Path, released_tree: Path) -> None:
+def test_the_node_client_of_the_last_release_works_unchanged(tmp_path: Path, released_tree: Path) -> None:
     """It loads the .proto files of its own tree; only the npm packages are today's."""
     check_node_client(released_tree / "examples" / "node", tmp_path)
 

@@ -1,4 +1,4 @@
-"""The worker of ``shop.py`` as it was written for release 0.9, with its relay."""
+"""The worker of ``shop.py`` on the plain outbox and inbox, with its relay."""
 
 import asyncio
 import os

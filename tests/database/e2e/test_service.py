@@ -131,16 +131,14 @@ def test_each_order_is_booked_once_through_kills_and_a_restart_of_postgres(shop,
 
 
 @pytest.mark.timeout(400)
-def test_a_service_of_release_0_9_switches_and_rolls_back(shop):
-    tree = released.source(released.NINTH_LEVEL)
-
+def test_a_service_on_the_plain_classes_of_the_last_release_switches_and_rolls_back(shop, released_tree):
     def earlier():
-        return shop.running("earlier_shop.py", **released.environment(tree))
+        return shop.running("earlier_shop.py", **released.environment(released_tree))
 
     with ExitStack() as stack:
         old = stack.enter_context(earlier())
         shop.until_booked_by(old)
-        assert f"Holdfast is at {tree}" in shop.log.read_text()
+        assert f"Holdfast is at {released_tree}" in shop.log.read_text()
         # With a slot for each of the 16 keys, the batch worker could keep them all, which is a known fault.
         for start in (lambda: shop.running(*WORKER), lambda: shop.running(*WORKER, BATCH="2"), earlier):
             shop.until_booked_by(new := stack.enter_context(start()))

@@ -1,4 +1,4 @@
-"""Real workers in threads obey a recall and a pause, also those of release 1.0."""
+"""Real workers in threads obey a recall and a pause, also those of the last release."""
 
 import os
 import subprocess
@@ -41,7 +41,7 @@ def address(tmp_path_factory):
 
 
 @pytest.mark.parametrize(
-    ("way", "release"), [("handler", released.FIRST_STABLE), ("join", None), ("subscribe", None)]
+    ("way", "release"), [("handler", released.LAST_RELEASE), ("join", None), ("subscribe", None)]
 )
 def test_a_worker_obeys_an_erase_and_a_pause(address, way, release):
     env = os.environ | (released.environment(released.source(release)) if release else {})

@@ -1,4 +1,4 @@
-"""No row is stored ahead of an earlier row of its key, whatever fails, and with released brokers too."""
+"""No row is stored ahead of an earlier row of its key, whatever fails, also on the last release's broker."""
 
 import asyncio
 import sqlite3
@@ -122,14 +122,7 @@ def expected(rows, key, strict_order):
 
 
 @pytest.mark.release(but=["current"])
-@pytest.mark.parametrize(
-    "endpoints",
-    [
-        "current",
-        *(it for it, level in released.LEVEL_OF.items() if level >= 9 and it != released.NINTH_LEVEL),
-    ],
-    indirect=True,
-)
+@pytest.mark.parametrize("endpoints", ["current", released.LAST_RELEASE], indirect=True)
 @settings(max_examples=20)
 @given(
     rows=st.lists(_ROWS, min_size=6, max_size=30),

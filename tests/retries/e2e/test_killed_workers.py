@@ -1,4 +1,4 @@
-"""A record kills real workers, of this release and of 0.6, and is the only dead letter."""
+"""A record kills real workers, of this release and of the last one, and is the only dead letter."""
 
 import os
 import subprocess
@@ -19,13 +19,12 @@ options = dict(ordering="key", retry=holdfast.Retry(attempts=1), dead_letter="de
 @bus.subscriber("images", group="thumbs", **options)
 async def shrink(n: int) -> None:
     if n == 30:
-        await asyncio.sleep(float(sys.argv[2]))
+        await asyncio.sleep(0.3)
         os.kill(os.getpid(), 9)
 
-if float(sys.argv[2]):
-    @bus.subscriber("payments", group="billing", concurrency=2, **options)
-    async def pay(n: int) -> None:
-        await asyncio.sleep(1)
+@bus.subscriber("payments", group="billing", concurrency=2, **options)
+async def pay(n: int) -> None:
+    await asyncio.sleep(1)
 
 async def main():
     async with bus:
@@ -40,28 +39,19 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.release(but=["two handlers"])
-@pytest.mark.not_with_secure("the released program is given no certificate")
-@pytest.mark.usefixtures("released_tree")
-@pytest.mark.parametrize(
-    ("release", "most"),
-    [
-        (None, 4),
-        (released.SIXTH_LEVEL, 3),
-        pytest.param(released.SEVENTH_LEVEL, 4, marks=pytest.mark.release),
-    ],
-    ids=["two handlers", "0.6", "0.7"],
-)
-def test_only_the_killer_becomes_a_dead_letter(tmp_path, release, most):
+@pytest.mark.release(but=["checkout"])
+@pytest.mark.not_with_secure("the worker is given no certificate")
+@pytest.mark.parametrize("release", [None, released.LAST_RELEASE], ids=["checkout", "last"])
+def test_only_the_killer_becomes_a_dead_letter(tmp_path, release):
     environment = os.environ | (released.environment(released.source(release)) if release else {})
     with LocalCluster(tmp_path, size=1) as cluster, holdfast.connect_sync(cluster.endpoints) as bus:
         for topic, count in (("images", 60), ("payments", 6)):
             bus.create_topic(topic, partitions=1)
             bus.publish_many(topic, range(count), [f"k{n}" for n in range(count)])
-        command = [sys.executable, "-c", WORKER, *cluster.endpoints, "0" if release else "0.3"]
+        command = [sys.executable, "-c", WORKER, *cluster.endpoints]
         crashes = 0
         while subprocess.run(command, env=environment, timeout=90, check=False).returncode:
             crashes += 1
-            assert crashes <= most
+            assert crashes <= 4
         assert [letter.value for letter in bus.dead_letters("dead")] == [b"30"]
         assert bus.group("thumbs").redeliveries["death"] >= 2

@@ -11,12 +11,9 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 import holdfast as hf
 from holdfast import backup
-from holdfast.chaos import released
-from holdfast.chaos.processes import LocalCluster
 from holdfast.cluster.routing.events import RouteStepped
 from holdfast.errors import (
     DeadlineExceededError,
-    FailedPreconditionError,
     InvalidArgumentError,
     UnknownRouteError,
 )
@@ -189,21 +186,3 @@ async def test_a_copy_continues_the_trace_with_a_span_of_its_route():
     spans.handlers(provider.get_tracer("test"))[RouteStepped](event)
     (span,) = exported.get_finished_spans()
     assert (span.name, f"{span.context.trace_id:x}") == ("holdfast.route", "a" * 32)
-
-
-@pytest.mark.not_with_secure("starts released brokers")
-async def test_a_route_is_refused_by_release_0_3_and_below_level_4(tmp_path):
-    cluster = LocalCluster(tmp_path, size=1)
-    (broker,) = cluster.brokers.values()
-    broker.release = released.source(released.THIRD_LEVEL)
-    with cluster:
-        async with hf.connect(cluster.endpoints) as bus:
-            await bus.create_topic("a", priority="critical")  # This waits for level 3.
-            await bus.create_topic("b")
-            with pytest.raises(FailedPreconditionError, match="older release"):
-                await bus.set_route("r", "a", to="b")
-            broker.stop()
-            broker.release = None
-            broker.start()
-            with pytest.raises(FailedPreconditionError, match="routes need feature level 4"):
-                await bus.set_route("r", "a", to="b", timeout=30)

@@ -25,8 +25,8 @@ with holdfast.connect_sync(sys.argv[1]) as bus:
 """
 
 
-@pytest.mark.not_with_secure("the first release has no TLS")
-async def test_a_standby_serves_readers_and_takes_over(tmp_path):
+@pytest.mark.not_with_secure("starts a released client")
+async def test_a_standby_serves_readers_and_takes_over(tmp_path, released_tree):
     with LocalCluster(tmp_path, settings={"HOLDFAST_SITE": "East"}) as cluster:
         east, west = cluster.endpoints[0], cluster.start_waiting(site="west")
         shell = command_line(east, tmp_path)
@@ -35,7 +35,7 @@ async def test_a_standby_serves_readers_and_takes_over(tmp_path):
             await eventually(bus.status, lambda it: it.active_site == "east")
         with subprocess.Popen(
             [sys.executable, "-c", PUBLISHER, east],
-            env=environment(east) | released.environment(released.source()),
+            env=environment(east) | released.environment(released_tree),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         ) as publisher:

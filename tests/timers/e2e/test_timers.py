@@ -10,8 +10,6 @@ import pytest
 import holdfast
 from holdfast import backup
 from holdfast.backup import restoring
-from holdfast.chaos import released
-from holdfast.chaos.processes import LocalCluster
 from holdfast.cli.run import run
 from holdfast.errors import (
     FailedPreconditionError,
@@ -288,26 +286,3 @@ async def test_a_restore_counts_and_keeps_timers(tmp_path, monkeypatch):
         first = await asyncio.wait_for(anext(aiter(bus.replay("mail", follow=True))), 20)
         assert (first.value, first.timestamp) == (b"overdue", overdue.due_at)
         assert (await bus.delayed("mail"), await bus.schedules()) == ([waiting], [schedule])
-
-
-@pytest.mark.not_with_secure("starts released brokers")
-@pytest.mark.parametrize("upgraded", [False, True])
-async def test_below_level_4_a_delay_is_refused_and_not_dropped(tmp_path, upgraded):
-    cluster = LocalCluster(tmp_path, size=1)
-    (broker,) = cluster.brokers.values()
-    broker.release = released.source(released.THIRD_LEVEL)
-    with cluster:
-        async with holdfast.connect(cluster.endpoints) as bus:
-            await bus.create_topic("t", priority="critical")  # This waits for level 3.
-            if upgraded:
-                broker.stop()
-                broker.release = None
-                broker.start()
-            transaction = bus.transaction()
-            transaction.publish("t", b"now")
-            transaction.publish_later("t", b"later", delay=1)
-            with pytest.raises(FailedPreconditionError, match="level 4" if upgraded else "older release"):
-                await transaction.commit()
-            with pytest.raises(FailedPreconditionError):
-                await bus.set_schedule("s", "t", b"", every=1)
-            assert [record async for record in bus.replay("t")] == []

@@ -1,11 +1,10 @@
-"""The commands for all failed records work between this release and release 1.3, in both directions."""
+"""The commands for all failed records work between this release and the last one, in both directions."""
 
 import json
 
 import pytest
 
 import holdfast
-from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from tests.support.shell import command_line
 
@@ -24,8 +23,8 @@ def fail_all(bus, kind):
 @pytest.mark.not_with_secure("starts released brokers")
 @pytest.mark.release(but=["broker"])
 @pytest.mark.parametrize("old", ["broker", "command"])
-def test_each_command_takes_all_records_and_counts_them(tmp_path, old):
-    tree, cluster = released.source(released.RELEASE_1_3), LocalCluster(tmp_path, size=1)
+def test_each_command_takes_all_records_and_counts_them(tmp_path, released_tree, old):
+    tree, cluster = released_tree, LocalCluster(tmp_path, size=1)
     cluster.brokers["n1"].release = tree if old == "broker" else None
     with cluster, holdfast.connect_sync(cluster.endpoints, timeout=40) as bus:
         run = command_line(cluster.endpoints[0], tmp_path, tree if old == "command" else None)

@@ -164,17 +164,14 @@ def run_script(cluster, folder, tree):
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize(
-    "release", [released.FIRST_STABLE, released.TENTH_LEVEL, released.ELEVENTH_LEVEL, released.LAST_RELEASE]
-)
-def test_commands_keep_their_exit_statuses_and_json_fields(tmp_path, release):
+def test_commands_keep_their_exit_statuses_and_json_fields(tmp_path, released_tree):
     runs = []
     with ExitStack() as clusters, ThreadPoolExecutor() as threads:
-        for name, tree in (("then", released.source(release)), ("now", None)):
+        for name, tree in (("then", released_tree), ("now", None)):
             cluster = LocalCluster(tmp_path / name, size=1)
             cluster.brokers["n1"].release = tree
             clusters.enter_context(cluster)
-            wait_level(cluster, released.LEVEL_OF[release] if tree else LATEST)
+            wait_level(cluster, released.LEVEL_OF[released.LAST_RELEASE] if tree else LATEST)
             runs.append(threads.submit(run_script, cluster, tmp_path / name, tree))
         then, now = (each.result() for each in runs)
     assert sum(map(len, then)) > 1_000

@@ -1,4 +1,4 @@
-"""Brokers and clients of earlier releases and of the working tree in one cluster."""
+"""Brokers and clients of the last release and of the working tree in one cluster."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
+from typing import Literal
 
 import grpc
 import pytest
+from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 import holdfast
 from holdfast.chaos import released
@@ -23,16 +25,41 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.security import all_secure
 from holdfast.cli.run import run as run_command
 from holdfast.cluster.levels import FIRST, LATEST
-from holdfast.v1 import cluster_pb2, cluster_pb2_grpc
+from holdfast.common.feature_levels import LOWEST_SERVED
+from holdfast.common.health_checks import READINESS
+from holdfast.v1 import cluster_pb2, cluster_pb2_grpc, topics_pb2, topics_pb2_grpc
 from tests.support.seeds import SEED
-from tests.support.upgrading import restart, run, wait_level, wait_until
+from tests.support.upgrading import restart, run, run_client, wait_level, wait_until, write_with
+from tests.support.waiting import eventually_sync
 
 from .upgrade_load import is_dead
 
-pytestmark = pytest.mark.not_with_secure("the first release knows no certificates")
+pytestmark = pytest.mark.not_with_secure("starts released brokers")
 
 ROOT = Path(__file__).parents[3]
 LOAD = Path(__file__).with_name("upgrade_load.py")
+LAST_LEVEL = released.LEVEL_OF[released.LAST_RELEASE]
+#: With these, a leader outlasts the restart of its only follower, and a busy machine causes no election.
+PATIENT = {"HOLDFAST_RAFT_ELECTION_TIMEOUT_MIN_MS": "4000", "HOLDFAST_RAFT_ELECTION_TIMEOUT_MAX_MS": "5000"}
+#: The client of each release can run these statements. They leave a group with five records to go.
+WRITE = """
+await bus.create_topic("kept", partitions=1)
+await asyncio.gather(*(bus.publish("kept", b"%d" % number, key=b"k") for number in range(15)))
+async with bus.subscribe("kept", group="g") as records:
+    async for record in records:
+        record.ack()
+        if record.offset == 14:
+            break
+while any(lag.records for lag in await bus.lag("g")):
+    await asyncio.sleep(0.05)
+await asyncio.gather(*(bus.publish("kept", b"%d" % number, key=b"k") for number in range(15, 20)))
+"""
+#: These statements wait until a load program's worker has committed a record that was published later.
+PROGRESS = """
+published = sum(each.end_offset for each in (await bus.topic("{0}.orders")).partition_info)
+while max([int(each.value) async for each in bus.replay("{0}.bills")], default=-1) < published:
+    await asyncio.sleep(0.1)
+"""
 
 
 @pytest.fixture
@@ -42,25 +69,27 @@ def draw() -> random.Random:
 
 
 class Clients:
-    """One load program of each release; see ``upgrade_load.py``."""
+    """Runs a load program for each release that is started; see ``upgrade_load.py``."""
 
-    def __init__(self, endpoints: Sequence[str], released_tree: Path) -> None:
-        self._processes = {
-            name: subprocess.Popen(
-                [sys.executable, str(LOAD), ",".join(endpoints), name],
-                env=os.environ | env,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                text=True,
-            )
-            for name, env in (("old", released.environment(released_tree)), ("new", {}))
-        }
+    def __init__(self, cluster: LocalCluster, old: Path) -> None:
+        self._cluster, self._old = cluster, old
+        self._processes: dict[str, subprocess.Popen[str]] = {}
 
-    def wait_until_publishing(self) -> None:
-        """Wait for both programs, because an upgrade on a busy machine can end before they start."""
-        for name, process in self._processes.items():
-            assert process.stdout is not None
-            assert process.stdout.readline() == "publishing\n", f"the {name} client failed"
+    def start(self, name: Literal["old", "new"]) -> None:
+        """Start a program and wait for it, because an upgrade on a busy machine can end before it begins."""
+        self._processes[name] = process = subprocess.Popen(
+            [sys.executable, str(LOAD), ",".join(self._cluster.endpoints), name],
+            env=os.environ | (released.environment(self._old) if name == "old" else {}),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        assert process.stdout is not None
+        assert process.stdout.readline() == "publishing\n", f"the {name} client failed"
+
+    def wait_for_progress(self) -> None:
+        """Wait until each program's worker has committed a record that was published after this call."""
+        run_client(self._old, self._cluster, "".join(map(PROGRESS.format, self._processes)))
 
     def finish(self) -> dict[str, int]:
         """Stop publishing, and wait until everything has been handled; records published, by name."""
@@ -82,10 +111,9 @@ class Clients:
 
 
 @contextmanager
-def clients(cluster: LocalCluster, released_tree: Path) -> Iterator[Clients]:
-    running = Clients(cluster.endpoints, released_tree)
+def clients(cluster: LocalCluster, old: Path) -> Iterator[Clients]:
+    running = Clients(cluster, old)
     try:
-        running.wait_until_publishing()
         yield running
     finally:
         running.end()
@@ -132,12 +160,37 @@ def test_a_released_process_runs_released_code(released_tree: Path) -> None:
         assert Path(imported).is_relative_to(released_tree), imported
 
 
+def check_what_was_written(cluster: LocalCluster, records: int = 20) -> None:
+    """Every broker has the records of ``WRITE``, and the group continues where it was."""
+    values = [b"%d" % number for number in range(records)]
+    for endpoint in cluster.endpoints:
+        with holdfast.connect_sync(endpoint, discover=False, timeout=40) as bus:
+            assert [record.value for record in bus.replay("kept", linearizable=True)] == values
+    with holdfast.connect_sync(cluster.endpoints) as bus, bus.subscribe("kept", group="g") as received:
+        for value, record in zip(values[15:], received, strict=False):
+            assert record.value == value
+            record.ack()
+    index = max(cluster.status(node).commit_index for node in cluster.brokers)
+    assert len({cluster.digest(node, index) for node in cluster.brokers}) == 1
+
+
 def cluster_of_release(directory: Path, released_tree: Path) -> LocalCluster:
-    """Three brokers; those that are upgraded raise the feature level as soon as all have been."""
     cluster = LocalCluster(directory)
     for broker in cluster.brokers.values():
         broker.release = released_tree
     return cluster
+
+
+def command(cluster: LocalCluster, *words: str) -> int:
+    """Run one of today's commands under ``holdfast cluster``, and return its exit status."""
+    return run_command(["cluster", *words, "-e", ",".join(cluster.endpoints)])
+
+
+def is_ready(cluster: LocalCluster, node_id: str) -> bool:
+    with cluster.channel(cluster.brokers[node_id]) as channel:
+        request = health_pb2.HealthCheckRequest(service=READINESS)
+        answer = health_pb2_grpc.HealthStub(channel).Check(request, timeout=20)
+    return answer.status == health_pb2.HealthCheckResponse.SERVING
 
 
 def wait_told(cluster: LocalCluster, level: int) -> None:
@@ -154,78 +207,180 @@ def wait_told(cluster: LocalCluster, level: int) -> None:
         wait_until(cluster, told)
 
 
-@pytest.mark.release(but=[str(FIRST), str(LATEST - 1)])
-@pytest.mark.timeout(180)
-@pytest.mark.parametrize("level", range(FIRST, LATEST))
-async def test_brokers_are_upgraded_one_by_one_and_back(
-    tmp_path: Path, released_tree: Path, draw: random.Random, level: int
+@pytest.mark.release(but=["plain"])
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("security", ["plain", "secure"])
+def test_brokers_are_upgraded_one_by_one_and_back(
+    tmp_path: Path, released_tree: Path, draw: random.Random, security: str
 ) -> None:
-    """In any order, with a step back in between; one of them loses its disk on the way."""
-    if level > FIRST:
-        released_tree = released.source(released.OF_LEVEL[level])
-    cluster = cluster_of_release(tmp_path, released_tree)
-    with cluster, clients(cluster, released_tree) as load:
-        first, second, third = draw.sample(sorted(cluster.brokers), 3)
-        back = draw.choice((first, second))
-        steps = [(first, None), (second, None), (back, released_tree), (third, None), (back, None)]
-        wiped = draw.randrange(len(steps))
-        for number, (node_id, release) in enumerate(steps):
-            print(f"{node_id}: {'released' if release else 'new'}{', disk lost' * (number == wiped)}")
-            await asyncio.to_thread(restart, cluster, node_id, release, wipe=number == wiped)
-            await asyncio.to_thread(wait_told, cluster, level)
-        await asyncio.to_thread(wait_level, cluster, LATEST)
-        published = await asyncio.to_thread(load.finish)
-        # Clients publish at a limited rate, so a higher bound would demand a slow upgrade.
-        assert min(published.values()) > 10
-        await check_replicas(cluster, published)
+    """All are upgraded, rolled back and upgraded again, in any order. One loses its disk on the way."""
+    with (
+        all_secure(tmp_path / "certificates") if security == "secure" else nullcontext(),
+        cluster_of_release(tmp_path, released_tree) as cluster,
+        clients(cluster, released_tree) as load,
+    ):
+        wait_level(cluster, LAST_LEVEL)
+        load.start("old")
+        load.start("new")
+
+        def roll(release: Path | None, wiped: str = "") -> None:
+            for node_id in draw.sample(sorted(cluster.brokers), 3):
+                print(f"{node_id}: {'released' if release else 'new'}{', disk lost' * (node_id == wiped)}")
+                restart(cluster, node_id, release, wipe=node_id == wiped)
+                wait_told(cluster, LAST_LEVEL)
+                # So each release leads the other one.
+                assert command(cluster, "lead", node_id) == 0
+                load.wait_for_progress()
+
+        roll(None, wiped=draw.choice(sorted(cluster.brokers)))
+        roll(released_tree)
+        for broker in cluster.brokers.values():
+            broker.env["HOLDFAST_UPGRADE_WAIT_MS"] = "200"
+        roll(None)
+        wait_level(cluster, LATEST)
+        load.wait_for_progress()
+        asyncio.run(check_replicas(cluster, load.finish()))
+
+
+def upgrade_from_a_low_level(cluster: LocalCluster, tree: Path, level: int, cure: Sequence[str]) -> None:
+    """Upgrade running brokers of the last release under load, beginning with a follower.
+
+    Args:
+        cure: the command that ends the follower's wait. "FOLLOWER" stands for its id.
+    """
+    wait_level(cluster, level)
+    with clients(cluster, tree) as load:
+        # Today's client refuses a cluster at this level, so it comes later.
+        load.start("old")
+        leader = cluster.wait_leader()
+        follower = max(cluster.brokers.keys() - {leader})
+        restart(cluster, follower, None)
+        upgraded = cluster.brokers[follower]
+        eventually_sync(upgraded.log_tail, re.compile("not ready: .*`holdfast cluster upgrade`").search)
+        assert not is_ready(cluster, follower)
+        with cluster.channel(upgraded) as channel, pytest.raises(grpc.RpcError) as refused:
+            topics_pb2_grpc.TopicsStub(channel).ListTopics(topics_pb2.ListTopicsRequest(), timeout=30)
+        assert refused.value.code() is grpc.StatusCode.UNAVAILABLE
+        assert "`holdfast cluster upgrade`" in refused.value.details()
+        load.wait_for_progress()
+        status = cluster.status(follower)
+        assert (status.leader_id, status.level) == (leader, level)
+
+        assert command(cluster, *(follower if word == "FOLLOWER" else word for word in cure)) == 0
+        wait_level(cluster, LOWEST_SERVED)
+        eventually_sync(lambda: is_ready(cluster, follower), explain=upgraded.log_tail)
+        load.start("new")
+        load.wait_for_progress()
+
+        restart(cluster, follower, tree)
+        assert command(cluster, "lead", follower) == 0
+        load.wait_for_progress()
+        for node_id in cluster.brokers:
+            restart(cluster, node_id, None)
+        assert command(cluster, "upgrade", *(() if "n3" in cluster.brokers else ("--without", "n3"))) == 0
+        wait_level(cluster, LATEST)
+        load.wait_for_progress()
+        asyncio.run(check_replicas(cluster, load.finish()))
 
 
 @pytest.mark.release
-@pytest.mark.timeout(180)
-@pytest.mark.parametrize(
-    "commit",
-    [
-        released.NINTH_LEVEL,
-        released.FIRST_STABLE,
-        released.TENTH_LEVEL,
-        released.ELEVENTH_LEVEL,
-        released.LAST_RELEASE,
-    ],
-)
-async def test_a_secure_cluster_is_rolled_back_after_all_brokers_were_upgraded(
-    tmp_path: Path, draw: random.Random, commit: str
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("cure", ["lead FOLLOWER", "upgrade --without n3"])
+def test_a_cluster_whose_third_founder_never_came_is_upgraded(
+    tmp_path: Path, released_tree: Path, cure: str
 ) -> None:
-    tree = released.source(commit)
-    with all_secure(tmp_path / "certificates"):
-        cluster = cluster_of_release(tmp_path, tree)
-        with cluster, clients(cluster, tree) as load:
-            await asyncio.to_thread(wait_level, cluster, released.LEVEL_OF[commit])
-            for broker in cluster.brokers.values():
-                broker.env["HOLDFAST_UPGRADE_WAIT_MS"] = "86400000"
-            for release in (None, tree):
-                for node_id in draw.sample(sorted(cluster.brokers), 3):
-                    await asyncio.to_thread(restart, cluster, node_id, release)
-            published = await asyncio.to_thread(load.finish)
-            assert min(published.values()) > 10
-            await check_replicas(cluster, published)
+    cluster = cluster_of_release(tmp_path, released_tree)
+    del cluster.brokers["n3"]
+    for broker in cluster.brokers.values():
+        broker.env |= PATIENT
+    with cluster:
+        upgrade_from_a_low_level(cluster, released_tree, LAST_LEVEL - 1, cure.split())
+
+
+@pytest.mark.release(but=["5-lead FOLLOWER"])
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("cure", ["lead FOLLOWER", "upgrade"])
+@pytest.mark.parametrize("level", [FIRST, 5])
+def test_a_cluster_that_still_waits_at_an_old_level_is_upgraded(
+    tmp_path: Path, released_tree: Path, level: int, cure: str
+) -> None:
+    cluster = LocalCluster(tmp_path)
+    write_with(released.OF_LEVEL[level], cluster, WRITE)
+    for broker in cluster.brokers.values():
+        broker.release = released_tree
+        broker.env |= PATIENT
+    with cluster:
+        upgrade_from_a_low_level(cluster, released_tree, level, cure.split())
+        check_what_was_written(cluster)
+
+
+@pytest.mark.release(but=[released.OF_LEVEL[FIRST]])
+@pytest.mark.timeout(180)
+@pytest.mark.parametrize("commit", released.LEVEL_OF)
+def test_all_brokers_of_any_release_stop_and_these_serve_their_data(tmp_path: Path, commit: str) -> None:
+    cluster = LocalCluster(tmp_path)
+    write_with(commit, cluster, WRITE)
+    with cluster:
+        wait_level(cluster, LOWEST_SERVED)
+        wait_until(cluster, lambda: all(is_ready(cluster, node_id) for node_id in cluster.brokers))
+        with holdfast.connect_sync(cluster.endpoints) as bus:
+            bus.publish("kept", b"20", key=b"k")
+        check_what_was_written(cluster, 21)
+
+
+@pytest.mark.timeout(180)
+def test_a_broker_of_release_1_3_is_refused_and_does_no_harm(tmp_path: Path) -> None:
+    """An operator skips the last release. First the old brokers are the majority, and then the new ones."""
+    tree, cluster = released.source(released.RELEASE_1_3), LocalCluster(tmp_path)
+    write_with(released.RELEASE_1_3, cluster, WRITE)
+    for broker in cluster.brokers.values():
+        broker.release = tree
+        broker.env |= PATIENT
+    advice = "runs a release before 1.4, .* upgrade all brokers to 1.4 first, or stop them all"
+
+    def upgrade(node_id: str, old: str) -> None:
+        """Start a broker with this release, and wait until both it and an old one have logged the advice."""
+        broker = cluster.brokers[node_id]
+        assert broker.stop() == 0
+        broker.release = None
+        broker.start()
+        for log in (broker.log_path, cluster.brokers[old].log_path):
+            eventually_sync(log.read_text, re.compile(f"{old} {advice}").search)
+
+    with cluster:
+        leader = cluster.wait_leader()
+        first, second = sorted(cluster.brokers.keys() - {leader})
+        term = cluster.status(leader).term
+        upgrade(first, old=leader)
+        run_client(tree, cluster, 'await bus.publish("kept", b"20", key=b"k")')
+        assert not is_ready(cluster, first)
+        assert (cluster.status(first).leader_id, cluster.status(leader).term) == ("", term)
+
+        upgrade(second, old=leader)
+        cluster.wait_leader(other_than=leader)
+        with holdfast.connect_sync([cluster.brokers[each].endpoint for each in (first, second)]) as bus:
+            bus.publish("kept", b"21", key=b"k")
+        assert cluster.status(leader).commit_index < cluster.status(second).commit_index
+        restart(cluster, leader, None)
+        check_what_was_written(cluster, 22)
 
 
 @pytest.mark.timeout(180)
 def test_the_upgrade_command_fails_beside_an_old_broker_whichever_broker_leads(
-    tmp_path: Path, capsys
+    tmp_path: Path, released_tree: Path, capsys
 ) -> None:
-    with cluster_of_release(tmp_path, released.source(released.OF_LEVEL[LATEST - 1])) as cluster:
-        command = ["cluster", "upgrade", "-e", ",".join(cluster.endpoints)]
+    with cluster_of_release(tmp_path, released_tree) as cluster:
+        wait_level(cluster, LAST_LEVEL)
         leader = cluster.wait_leader()
-        assert run_command(command) == 0
+        assert command(cluster, "upgrade") == 0
         assert not capsys.readouterr().err
         follower = max(cluster.brokers.keys() - {leader})
         restart(cluster, follower, None)
         wait_until(cluster, lambda: bool(cluster.status(follower).leader_id))
         for leads in (leader, follower):
-            assert run_command(["cluster", "lead", leads, *command[2:]]) == 0
+            assert command(cluster, "lead", leads) == 0
             capsys.readouterr()
-            assert run_command(command) == 1
+            assert command(cluster, "upgrade") == 1
             assert re.search(
                 f"level {LATEST} waits for n., which runs an older release", capsys.readouterr().err
             )
@@ -238,6 +393,7 @@ async def test_an_old_broker_that_comes_back_too_late_does_no_harm(
 ) -> None:
     cluster = cluster_of_release(tmp_path, released_tree)
     with cluster:
+        await asyncio.to_thread(wait_level, cluster, LAST_LEVEL)
         async with holdfast.connect(cluster.endpoints) as bus:
             await bus.create_topic("t")
             gone = cluster.brokers["n3"]
@@ -270,6 +426,7 @@ async def test_a_broker_that_missed_the_rise_follows_a_leader_that_was_added_lat
 ) -> None:
     cluster = cluster_of_release(tmp_path, released_tree)
     with cluster:
+        await asyncio.to_thread(wait_level, cluster, LAST_LEVEL)
         async with holdfast.connect(cluster.endpoints) as bus:
             await bus.create_topic("t", partitions=1)
             await bus.publish("t", b"before")

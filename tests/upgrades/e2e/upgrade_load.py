@@ -1,11 +1,11 @@
-"""Clients of a cluster that is being upgraded; runs with the library of any release since the first.
+"""Clients of a cluster that is being upgraded; runs with the library of this release or of the last one.
 
 usage: upgrade_load.py ENDPOINTS NAME
 
 The first line of the output says that publishing begins.
 Until standard input ends, records are published and two groups handle them in transactions. Some of their
 handlers fail, and one group is sent back all the time. The topic ``shared`` is published to by the programs
-of all releases, and read by one group of plain subscribers of all releases, which write what they have seen
+of both releases, and read by one group of plain subscribers of both releases, which write what they have seen
 to the topic ``seen``. Then everything is worked off, and the number of published records is printed: each of
 them was acknowledged.
 """
@@ -16,7 +16,6 @@ import asyncio
 import faulthandler
 import logging
 import sys
-import time
 from collections.abc import Callable
 
 import holdfast
@@ -27,7 +26,6 @@ RATE = 20  # records a second
 # On a busy machine, a fixed rate would pile up more records than the groups can work off in the test's time.
 MAX_BACKLOG = 5 * RATE
 SEEK_SECONDS = 0.7
-STRANDED_SECONDS = 10
 
 
 def fails(number: int, attempt: int) -> bool:
@@ -77,17 +75,9 @@ async def main(endpoints: str, name: str) -> None:
         published = await publish(bus, name, orders, handled=lambda: len(billed & repeated))
         seeking.cancel()
         await asyncio.gather(seeking, return_exceptions=True)
-        before, since = None, time.monotonic()
-        while left := sum(lag.records for lag in await bus.lag() if lag.topic in (orders, "shared")):
+        while any(lag.records for lag in await bus.lag() if lag.topic in (orders, "shared")):
             if handling.done() or reading.done():
                 break
-            if left != before:
-                before, since = left, time.monotonic()
-            elif name == "old" and time.monotonic() - since > STRANDED_SECONDS:
-                # Up to release 0.7, a seek during a commit can strand a record until the worker restarts.
-                bus.stop()
-                await handling
-                handling, before = asyncio.create_task(bus.run(signals=False)), None
             await asyncio.sleep(0.05)
         bus.stop()
         await handling
@@ -99,7 +89,7 @@ async def main(endpoints: str, name: str) -> None:
 
 
 async def read_shared(bus: holdfast.Client) -> None:
-    """Subscribe to the topic that all releases share; ack a record once it is known to have been seen."""
+    """Subscribe to the topic that both releases share; ack a record once it is known to have been seen."""
 
     async def see(record: holdfast.Record) -> None:
         await bus.publish("seen", record.value, key=record.key)
