@@ -27,6 +27,8 @@ _PRIVATE_USE = re.compile(
     r"(?<!self)(?<!\bos)\._(?!asdict|replace)[a-zA-Z]"
     r"|attr\([\w.]+, '_[a-zA-Z]|(attr|patch)\('holdfast\."
 )
+#: A release's tests take only earlier releases from Git, and the programs of those need not work any more.
+_EARLIER_RELEASE = re.compile(r"\breleased(\.(source|[A-Z])|_tree)")
 
 
 def public_tests(tree: Path) -> dict[str, list[str]]:
@@ -37,14 +39,28 @@ def public_tests(tree: Path) -> dict[str, list[str]]:
         if path.parts[1] in _TOOL_FOLDERS or _TOOL_USE.search(source):
             continue
         if _EXAMPLES.search(source) or imports.are_public(file):
-            chosen[path.as_posix()] = [
-                node.name
-                for node in ast.parse(source).body
-                if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef)
-                and node.name.lower().startswith("test")
-                and not _PRIVATE_USE.search(ast.unparse(node))
-            ]
+            chosen[path.as_posix()] = _choose(ast.parse(source))
     return {file: names for file, names in chosen.items() if names}
+
+
+def _choose(module: ast.Module) -> list[str]:
+    """Return the names of a file's tests that use nothing private, and run no earlier release."""
+    tests = [
+        node
+        for node in module.body
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef)
+        and node.name.lower().startswith("test")
+    ]
+    # Any test may use a helper, and a decorator runs when the file is imported.
+    shared = [node for node in module.body if node not in tests]
+    decorators = [each for test in tests for each in test.decorator_list]
+    if any(_EARLIER_RELEASE.search(ast.unparse(node)) for node in (*shared, *decorators)):
+        return []
+    return [
+        test.name
+        for test in tests
+        if not any(use.search(ast.unparse(test)) for use in (_PRIVATE_USE, _EARLIER_RELEASE))
+    ]
 
 
 class _Imports:

@@ -53,6 +53,20 @@ def test_a_test_is_chosen_by_what_it_uses(release, line, others, is_chosen):
     assert public_tests(tree) == ({FILE: ["test_it"]} if is_chosen else {})
 
 
+@pytest.mark.parametrize(
+    ("source", "names"),
+    [
+        ("def test_old(): released.source(released.FIFTH_LEVEL)", ["test_it"]),
+        ("def test_old(released_tree): pass", ["test_it"]),
+        ("def test_other(): released.append(1)", ["test_it", "test_other"]),
+        ("@parametrize('commit', [released.LAST_RELEASE])\ndef test_old(commit): pass", None),
+        ("def start(): released.source()", None),
+    ],
+)
+def test_a_test_that_runs_an_earlier_release_is_left_out(release, source, names):
+    assert public_tests(release({FILE: f"def test_it(): pass\n{source}"})).get(FILE) == names
+
+
 def test_old_tests_and_their_programs_get_todays_product(release, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     source = f"""
