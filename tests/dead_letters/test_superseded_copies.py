@@ -8,6 +8,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.cluster.delivery.dead_letters.record_format import Plain
 from holdfast.cluster.delivery.events import CopiesSkipped
+from holdfast.cluster.results import AnyRows
 from holdfast.headers import REDRIVE_GROUP
 from holdfast.storage import flows
 from holdfast.v1 import bus_pb2, log_pb2
@@ -132,7 +133,7 @@ def test_a_group_that_is_deleted_and_created_again_skips_the_copies(group, reade
     group.member.disconnect(orderly=True)
     group.world.settle_down()
     group.world.do(encode_op(log_pb2.Op(delete_group={"group": GROUP})))
-    group.world.leader.changed([GROUP], group.world.index)
+    group.world.leader.changed([AnyRows(GROUP)], group.world.index)
     group.join()
     assert group.work() == [0, 1, 2]
 

@@ -8,6 +8,7 @@ import pytest
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.settling.pending import Portion
+from holdfast.cluster.results import AnyRows
 from holdfast.cluster.state.group_view import group_message
 from holdfast.errors import GroupConflictError, InvalidArgumentError
 from holdfast.records import encode_batch
@@ -156,7 +157,7 @@ def test_a_record_that_is_published_after_a_change_is_judged_by_the_new_filter()
     world.do(encode_op(log_pb2.Op(put_group=change)))
     world.publish("t", 0, b"n", b"y")
     world.settle_down()  # The group has not heard of the change yet.
-    world.leader.changed([GROUP], world.index)
+    world.leader.changed([AnyRows(GROUP)], world.index)
     world.run()
     assert client.error.retriable
     client.start["welcomed"] = True
@@ -186,7 +187,7 @@ def test_no_failure_is_skipped_once_dead_letters_are_chosen(kind):
     world.do(encode_op(log_pb2.Op(put_group=log_pb2.PutGroupOp(group=GROUP, definition=chosen))))
     world.publish("t", 0, b"n")
     world.settle_down()  # The group has not heard of the change yet.
-    world.leader.changed([GROUP], world.index)
+    world.leader.changed([AnyRows(GROUP)], world.index)
     world.advance(1)
     with world.store.read() as reader:
         assert partitions.read_state(reader, world.topics["dead"], 0).next_offset == 1

@@ -6,6 +6,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.delivery.partition.limiter import WHOLE
 from holdfast.cluster.delivery.settings import DeliverySettings
+from holdfast.cluster.results import AnyRows
 from holdfast.cluster.state.replay_view import find_replay
 from holdfast.v1 import bus_pb2, log_pb2
 from tests.support.live_kit import GROUP, ROOM, Client, World
@@ -30,7 +31,7 @@ class Bus(World):
         window = {"topic_id": self.topics["t"], "starts": [0, *others], "ends": [self.records, *others]}
         start = {"name": name, "definition": {"group": GROUP, "rate": rate}, "windows": [window]}
         self.do(encode_op(log_pb2.Op(start_replay=start)))
-        self.leader.changed([GROUP], self.index)
+        self.leader.changed([AnyRows(GROUP)], self.index)
         return {"name": name, "id": self.read(lambda reader: find_replay(reader, name)).row.id}
 
     def run(self):

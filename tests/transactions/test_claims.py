@@ -8,6 +8,7 @@ import pytest
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.group.outcomes.claims import Claim
+from holdfast.cluster.results import AnyRows
 from holdfast.errors import (
     AlreadySettledError,
     DeadlineExceededError,
@@ -57,7 +58,7 @@ def consume_by_place(world: World, place: Place) -> None:
         topic_id=topic_id, partition=partition, fence=fence, base=offset, runs=[0, 1]
     )
     world.do(encode_op(log_pb2.Op(transact=op)))
-    world.leader.changed([GROUP], world.index)
+    world.leader.changed([AnyRows(GROUP)], world.index)
 
 
 def decide(world: World, claim: Claim, error: HoldfastError | None) -> None:

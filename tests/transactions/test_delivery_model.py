@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from holdfast.cluster.commands import check_op, encode_op
 from holdfast.cluster.delivery.group.outcomes.claims import Claim
 from holdfast.cluster.delivery.membership.sessions import Session
+from holdfast.cluster.results import AnyRows
 from holdfast.common.offset_runs import ranges_of
 from holdfast.errors import (
     AlreadySettledError,
@@ -216,7 +217,7 @@ class Transacting(Model):
         (result,) = self.world.apply(encode_op(log_pb2.Op(transact=op)))
         if not result.HasField("error"):
             self.applied([("t", n, offset)])
-            self.world.leader.changed([GROUP], self.world.index)
+            self.world.leader.changed([AnyRows(GROUP)], self.world.index)
             if GROUP in self.world.leader.groups and not self.world.group.waits_for_rows:
                 self.durable.add(("t", n, offset))
 

@@ -13,6 +13,7 @@ from holdfast.cluster.delivery.group.send.sending import Sending
 from holdfast.cluster.delivery.log.tails import MAX_TAIL_BYTES
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.results import AnyRows
 from holdfast.errors import CorruptBatchError
 from holdfast.v1 import bus_pb2
 from tests.groups.delivery.kit import group, remove
@@ -102,7 +103,7 @@ def test_the_batches_of_one_report_share_a_delivery(monkeypatch, ordering):
 
 def test_a_group_whose_change_cannot_be_read_yet_gets_no_push():
     world, (member,) = group(bus_pb2.ORDERING_PARTITION, 1)
-    world.leader.changed([GROUP], world.index + 2)
+    world.leader.changed([AnyRows(GROUP)], world.index + 2)
     world.publish("t", 0, b"a")
     assert (member.fast_deliveries, member.woken) == (0, True)
 

@@ -13,6 +13,7 @@ from holdfast.cluster.delivery.group.store import loading
 from holdfast.cluster.delivery.log.group_rows import GroupRows, read_group, read_topics
 from holdfast.cluster.delivery.membership.hello import check_start
 from holdfast.cluster.group_definition import Definition
+from holdfast.cluster.results import AnyRows
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.feature_levels import FILTERS
 from holdfast.errors import NoLeaderError
@@ -725,7 +726,7 @@ def test_deleting_a_group_during_a_join_gives_a_retriable_error(fate: str | NoLe
     world.step(fate)
     if fate != "applied":
         world.do(delete)
-    world.leader.changed([GROUP], world.index)
+    world.leader.changed([AnyRows(GROUP)], world.index)
     world.advance(60)
     assert a.error is not None
     assert a.error.retriable
@@ -748,7 +749,7 @@ def test_a_group_that_is_recreated_during_a_join_starts_from_the_beginning(order
     b = Client(world, "b", definition=definition(ordering=ordering))
     world.step("dropped")  # until that is decided no rows are read
     world.do(encode_op(log_pb2.Op(delete_group=log_pb2.DeleteGroupOp(group=GROUP))))
-    world.leader.changed([GROUP], world.index)
+    world.leader.changed([AnyRows(GROUP)], world.index)
     world.define(ordering=ordering)
     world.run()
     assert b.seen == [("t", 0, 0)]

@@ -14,6 +14,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from holdfast.cluster.commands import encode_op
+from holdfast.cluster.results import AnyRows
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.storage import groups
 from holdfast.storage.retries import State
@@ -130,7 +131,7 @@ class Administered(Model):
     def change(self, **op: Any) -> None:
         (result,) = self.world.apply(encode_op(log_pb2.Op(**op)))
         if not result.HasField("error"):
-            self.world.leader.changed([GROUP], self.world.index)
+            self.world.leader.changed([AnyRows(GROUP)], self.world.index)
 
     def check_handed(self, worker: Worker, place: Place, key: bytes, attempts: int) -> None:
         """It may belong to another group of the name."""

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from holdfast.cluster.results import SameRetries
+from holdfast.cluster.results import AnyRows, SameRetries
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
 from holdfast.cluster.state.group_view import group_message
 from holdfast.cluster.state.limits import StateLimits
@@ -543,7 +543,7 @@ def test_only_changes_from_outside_the_coordinator_mark_a_group_as_changed(repli
     assert not replica.run(reshape("g", generation, start=[(1, 0, 0)])).groups_changed
     assert replica.run(seek("g", (1, 0, 2))).groups_changed == {SameRetries("g")}
     assert not replica.run(seek("g", (1, 0, 99))).groups_changed
-    assert replica.run(drop("g")).groups_changed == {"g"}
+    assert replica.run(drop("g")).groups_changed == {AnyRows("g")}
     assert not replica.run(commit("g", (1, 0, 1))).groups_changed
 
 
