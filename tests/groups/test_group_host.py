@@ -41,7 +41,9 @@ class Bridge:
 
 
 def host(**more: Any) -> GroupHost:
-    return GroupHost(1, MemoryStore(), Bridge(), DeliverySettings(), StateLimits(), None, **more)  # type: ignore[arg-type]
+    return GroupHost(
+        1, MemoryStore(), Bridge(), DeliverySettings(), StateLimits(), None, stopwatch=float, **more
+    )  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])

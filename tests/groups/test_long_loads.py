@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from itertools import count
 
 import pytest
 
 from holdfast import GroupDefinition, Record, Retry
 from holdfast.client.consuming.group_stream import GroupStream
-from holdfast.cluster.delivery.fetching import catch_up
+from holdfast.cluster.delivery.fetching.catch_up import CatchUp
+from holdfast.cluster.delivery.group.send import sending
 from holdfast.cluster.delivery.settings import DeliverySettings
 from tests.support.sim_callers import ReceiveStage
 
@@ -167,7 +169,8 @@ def test_a_call_without_a_wait_finds_a_record_behind_the_loaded_retries(night, m
 
     night.do(story)
     night.restart(replace(SLOW, step_pause=0.0))
-    monkeypatch.setattr(catch_up, "_SECONDS_PER_RECORD", 0.1)
+    slow_machine = count(step=0.15).__next__
+    monkeypatch.setattr(sending, "CatchUp", lambda per_step, _: CatchUp(per_step, slow_machine))
     assert list(night.receive(wait=0)) == ["new"]
 
 

@@ -6,11 +6,12 @@ import random
 import weakref
 from collections import Counter
 from dataclasses import replace
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import msgspec
 import pytest
 
+from holdfast.cluster.delivery.fetching.catch_up import CatchUp
 from holdfast.cluster.delivery.group.reports.in_flight import count_in_flight
 from holdfast.cluster.delivery.group.send import sending
 from holdfast.cluster.delivery.group.shared import leftovers
@@ -417,6 +418,39 @@ def test_no_step_grows_with_the_retries(event, kind, ordering):
         assert len(waiting) == (0 if event is lower_the_limit else 60 * filled)
         assert all(row.state == retries.State.WAITING for row in waiting)
     assert steps[1] < 1.5 * steps[0]
+
+
+def time_the_cursors(world, seconds_per_record):
+    """Make the next leader's stopwatch show so many seconds for each record that a cursor has passed."""
+    world.stopwatch = lambda: seconds_per_record * sum(it.flow.cursor for it in world.group.state.partitions)
+
+
+@pytest.mark.parametrize(
+    ("seconds_per_record", "step_and_rest"),
+    [(2e-6, 80e-6), (100e-6, 4e-3), (1.0, 30.25)],
+    ids=["fast machine", "slow machine", "stopped process"],
+)
+def test_the_cursors_rest_for_a_third_of_their_measured_step(seconds_per_record, step_and_rest):
+    world, a = failed(30, 2, DeliverySettings(settle_delay=0.005, retries_per_step=20))
+    time_the_cursors(world, seconds_per_record)
+    rejoin(world, a)
+    end_load(world)
+    began, partitions = world.now, world.group.state.partitions
+    for share, cursors in ((0.99, [0, 30]), (1.01, [30, 30])):
+        world.now = began + share * step_and_rest
+        world.leader.hear(a.session)
+        world.leader.tick()
+        world.run()
+        assert sorted(it.flow.cursor for it in partitions) == cursors
+
+
+def test_the_time_of_earlier_fetches_does_not_lengthen_a_rest():
+    flow = Mock(cursor=0, **{"retrying.within": range})
+    pace = CatchUp(1_000, lambda: flow.cursor * 0.003)
+    for second in range(1_001):
+        with pace.passing(flow, second):
+            flow.cursor += 1
+    assert pace.rests_until == pytest.approx(1_000.004, abs=1e-6)
 
 
 def test_a_step_searches_few_partitions_for_exhausted_records(monkeypatch):
