@@ -42,7 +42,7 @@ class Bridge:
 
 def host(**more: Any) -> GroupHost:
     return GroupHost(
-        1, MemoryStore(), Bridge(), DeliverySettings(), StateLimits(), None, stopwatch=float, **more
+        1, MemoryStore(), Bridge(), DeliverySettings(), StateLimits(), None, stopwatch=lambda: 0.0, **more
     )  # type: ignore[arg-type]
 
 
