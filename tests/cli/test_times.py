@@ -33,11 +33,21 @@ NEW_YEARS_EVE = 1_735_639_200_000_000  # 2024-12-31 10:00 UTC
         ("31 Dec 2024 10:00:00 GMT", NEW_YEARS_EVE),
         ("December 31, 2024 10:00 AM", NEW_YEARS_EVE),
         ("Tue, 31 Dec 2024 11:00:00 +0100", NEW_YEARS_EVE),
+        ("TUES. 31-DEC.-2024 10:00", NEW_YEARS_EVE),
+        ("1 Sept 1970", 243 * 86_400_000_000),
         (" 2024-12-31t10:00:00z ", NEW_YEARS_EVE),
     ],
 )
 def test_times_are_parsed(text: str, expected: int) -> None:
     assert parse_time(text) == expected
+
+
+@pytest.mark.parametrize("written", ["%A, %d %B %Y", "%a %b %d %Y"])
+def test_every_english_month_and_weekday_is_read_in_any_letter_case(written: str) -> None:
+    for month in range(1, 13):
+        day = datetime(2013, month, 4, tzinfo=UTC)
+        text = day.strftime(written)
+        assert {parse_time(each) for each in (text, text.upper(), text.lower())} == {day.timestamp() * 10**6}
 
 
 @pytest.mark.parametrize(
@@ -50,6 +60,11 @@ def test_times_are_parsed(text: str, expected: int) -> None:
         ("17356392000", "ambiguous unit"),
         ("20241332", "8 digits are a date"),
         ("2024-12-32", "is not a time"),
+        ("4 marraskuu 2013", "is not a time"),  # November in Finnish
+        ("Marraskuu 4, 2013", "is not a time"),
+        ("4 decades 2013", "is not a time"),
+        ("before 4 Jul 2013", "is not a time"),
+        ("until Jul 4, 2013", "is not a time"),
         ("01/02/2024", "could be 1 February or 2 January"),
         ("31/12/2024", "whether days or months come first"),
         ("31.12.2024 14:00 pm", "is not a time"),
