@@ -49,8 +49,8 @@ def test_ndjson_takes_key_and_time_from_fields() -> None:
         (b'{"id": "\\ud83d"}\n', {"key": "id"}, "input line 1: field 'id' has an unpaired Unicode surrogate"),
         (b"[" * 100_000, {}, "input line 1: not JSON"),
         (b'{"at": 7}\n', {"timestamp": "at"}, "input line 1: '7' .* --timestamp-format"),
-        (b'[\n{"a": 1}\n]\n', {}, "one value a line: jq"),
-        (b'[{"a": 1}, {"a": 2}]\n', {}, "all records are in one array"),
+        (b'[\n{"a": 1}\n]\n', {}, "one value a line; .* --format json"),
+        (b'[{"a": 1}, {"a": 2}]\n', {}, "all records are in one array; .* --format json"),
     ],
 )
 def test_bad_ndjson_is_named_by_its_line(text: bytes, fields: dict[str, str], message: str) -> None:
@@ -95,6 +95,12 @@ def test_csv_rows_become_json_objects() -> None:
 def test_bad_csv_is_named_by_its_line(text: bytes, message: str) -> None:
     with pytest.raises(InvalidArgumentError, match=message):
         read(text, InputFormat.CSV)
+
+
+@pytest.mark.parametrize("end", [b"\n", b"\r\n", b"\r"])
+def test_csv_takes_the_line_ends_of_every_system(end: bytes) -> None:
+    events = read(end.join([b"a,b", b'1,"x\ry"', b"2,z"]), InputFormat.CSV)
+    assert [event.value for event in events] == [b'{"a":"1","b":"x\\ry"}', b'{"a":"2","b":"z"}']
 
 
 def test_csv_names_a_missing_column_before_reading_rows() -> None:

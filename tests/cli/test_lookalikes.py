@@ -34,7 +34,9 @@ def publish(text: str, **fields: str) -> list[tuple[bytes, bytes | None]]:
     ],
 )
 def test_an_option_that_names_a_field_is_refused(text: str, fields: dict[str, str]) -> None:
-    with pytest.raises(InvalidArgumentError, match=r"looks like .*--format (csv|ndjson), or --format lines"):
+    with pytest.raises(
+        InvalidArgumentError, match=r"looks like .*--format (csv|ndjson|json), or --format lines"
+    ):
         publish(text, **fields)
 
 
@@ -49,6 +51,8 @@ def test_an_option_that_names_a_field_is_refused(text: str, fields: dict[str, st
         ('{"what": "2 books"}\n', "ada", "looks like NDJSON"),
         ("Orders of July\nbob,2 books\neve,1 lamp\n", "ada", "looks like CSV"),
         ("2 books, 1 lamp\nnothing\n", "ada", ""),
+        ('[\n  {"what": "2 books"}\n]\n', "ada", "looks like JSON"),
+        ("[info] started\n", "ada", ""),
         ("", "ada", ""),
     ],
 )

@@ -38,8 +38,7 @@ def test_byte_order_marks_encodings_and_compression_give_the_same_lines(how: str
     assert read(WRITTEN[how]) == LINES
 
 
-def test_line_ends_of_old_macs() -> None:
-    assert read(b"a\r\xffb\rc") == [b"a\r", b"\xffb\r", b"c"]
+def test_only_a_line_feed_ends_a_line() -> None:
     assert read(b"a\rb\nc\n") == [b"a\rb\n", b"c\n"], "a return inside a line"
     assert read(b"a\r\nb\r\n") == [b"a\r\n", b"b\r\n"]
 
@@ -56,6 +55,8 @@ def test_an_encoding_that_was_named() -> None:
         (b"PK\x03\x04 and more", None, "save the sheet as CSV"),
         (TEXT.encode(), "ansi-1", "'ansi-1' is not known"),
         ("Zoë\n".encode(), "ascii", "input line 1: .* --encoding"),
+        (b"a\nb\nc\x81\n", "cp1252", "input line 3: character 2 is not valid cp1252; .* --encoding"),
+        ("a\nb\n".encode("utf-32") + b"\xff" * 4, None, "input line 3: not utf-32: .* --encoding"),
     ],
 )
 def test_input_that_is_not_text_is_refused(data: bytes, encoding: str | None, message: str) -> None:
@@ -77,6 +78,21 @@ def test_a_line_on_a_pipe_is_handed_on_at_once() -> None:
         assert next(lines) == b"one\n"
         target.write(b"two\n")
         assert next(lines) == b"two\n"
+
+
+class Trickle(io.BytesIO):
+    """Gives one byte for each read, and fails where a pipe would wait."""
+
+    def read1(self, _size: int | None = -1, /) -> bytes:
+        data = self.read(1)
+        assert data, "the reader waits for more than the line"
+        return data
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("line", ["\n", "1\n", "12\n", "Zoë and Ada\n"])
+def test_a_short_line_that_arrives_slowly_is_handed_on_at_once(line: str, encoding: str) -> None:
+    assert next(utf8_lines(Trickle(line.encode(encoding)), "input")) == line.encode()
 
 
 def test_progress_counts_bytes_of_the_compressed_file() -> None:

@@ -56,7 +56,7 @@ async def test_a_file_of_lines_gives_the_records_of_the_command_line(http, bus):
     expected = [line.encode() for line in LINES]
     for content_type, body in [
         ("application/x-ndjson", "\r\n".join(LINES).encode("utf-16")),
-        ("application/jsonl", "\r".join(LINES).encode()),
+        ("application/jsonl", "\n".join(LINES).encode()),
         ("application/ndjson", "\n".join(LINES).encode("utf-16-be")),
         ("application/x-jsonlines", gzip.compress(" \n\n".join(LINES).encode("utf-8-sig"))),
     ]:

@@ -7,5 +7,6 @@ class InputFormat(StrEnum):
     """Names the ways in which the bytes of an input become events."""
 
     LINES = "lines"
+    JSON = "json"
     NDJSON = "ndjson"
     CSV = "csv"

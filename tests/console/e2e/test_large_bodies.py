@@ -31,9 +31,8 @@ def filled(part):
 
 def bodies():
     """Yield the path, the content type, the body, and words of the expected refusal."""
-    for end in (b"\r", b"\n"):
-        yield URL, LINES, filled(b"1" + end), "100,000 lines"
-    yield URL, LINES, filled("\r".encode("utf-16-le")), "100,000 lines"
+    yield URL, LINES, filled(b"1\n"), "100,000 lines"
+    yield URL, LINES, filled("\n".encode("utf-16-le")), "100,000 lines"
     yield URL, LINES, gzip.compress(b"1" * (1 << 20)) * 1000, "unpacked bytes"
     yield URL, LINES, b"[NaN,%b" % filled(b"{},"), "RECORD_TOO_LARGE"
     yield f"{URL}?key={'k' * 8000}", LINES, b"1\n" * 50_000, "copied keys"
