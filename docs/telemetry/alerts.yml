@@ -548,7 +548,7 @@ groups:
             or 0 * (min_over_time(holdfast_outbox_unread_seconds[1d]) < 60) and on (namespace) holdfast_leader == 1
           )
 
-      # Before release 0.9, relays and brokers named no database. Such a report may be about any table of its name,
+      # A caller of report_outbox need not name a database. Such a report may be about any table of its name,
       # so it counts for all of them. It counts as an outbox of its own only if no database is known.
       - record: holdfast:outbox_without_relay
         expr: >-
