@@ -26,6 +26,12 @@ SETTLED = 40
 LARGE = "0123456" * 20_000
 SCHEMA = {"type": "object", "required": ["key", "value"]}
 _PATIENCE_S = 120
+#: A group's members are stored with the name of their host, which must not reach the repository.
+_COMMAND = """
+import runpy, socket
+socket.gethostname = lambda: "kept"
+runpy.run_module("holdfast.cli", run_name="__main__")
+"""
 
 
 def main(commit: str, archive: Path) -> None:
@@ -43,7 +49,7 @@ def main(commit: str, archive: Path) -> None:
 
             def holdfast(*arguments: str, stdin: str = "") -> str:
                 return subprocess.check_output(
-                    [sys.executable, "-m", "holdfast.cli", *arguments, "--endpoint", broker.client_address],
+                    [sys.executable, "-c", _COMMAND, *arguments, "--endpoint", broker.client_address],
                     env=os.environ | env,
                     cwd=folder,
                     input=stdin,

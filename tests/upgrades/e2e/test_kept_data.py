@@ -41,8 +41,10 @@ def format_of(archive):
     return int(archive.name.removeprefix("format-").partition(".")[0])
 
 
-def test_the_newest_format_has_a_kept_directory():
-    assert NEWEST_FORMAT in map(format_of, KEPT), "save one with scripts/keep_data.py"
+def test_every_format_has_a_kept_directory():
+    assert sorted(map(format_of, KEPT)) == [*range(1, NEWEST_FORMAT + 1)], (
+        "save one with scripts/keep_data.py"
+    )
 
 
 @pytest.mark.parametrize("archive", KEPT, ids=lambda path: path.name.partition(".")[0])
