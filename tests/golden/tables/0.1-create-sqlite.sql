@@ -1,0 +1,33 @@
+BEGIN TRANSACTION;
+CREATE TABLE holdfast_inbox (
+    consumer text NOT NULL,
+    topic text NOT NULL,
+    part integer NOT NULL,
+    off bigint NOT NULL,
+    append_us bigint NOT NULL,
+    at integer NOT NULL,
+    PRIMARY KEY (consumer, topic, part, off, append_us)
+);
+INSERT INTO "holdfast_inbox" VALUES('billing','orders',0,2,1700000000000002,1799158115);
+INSERT INTO "holdfast_inbox" VALUES('billing','orders',0,3,1700000000000003,1799158115);
+INSERT INTO "holdfast_inbox" VALUES('billing','orders',0,4,1700000000000004,1799158115);
+INSERT INTO "holdfast_inbox" VALUES('billing','orders',0,5,1700000000000005,1799158115);
+CREATE TABLE holdfast_outbox (
+    id integer PRIMARY KEY AUTOINCREMENT,
+    token blob NOT NULL,
+    topic text NOT NULL,
+    rkey blob,
+    body blob NOT NULL,
+    headers blob NOT NULL,
+    created_us bigint NOT NULL,
+    failed text
+);
+INSERT INTO "holdfast_outbox" VALUES(1,X'0B79233EF5374612B2FE1F451DE141F5','orders',NULL,X'706C61696E',X'90',1799158115592812,NULL);
+INSERT INTO "holdfast_outbox" VALUES(2,X'49A03A28A0214162B46C1EF3A99205A9','orders',X'FE',X'00FF',X'9292A161C4013192A161C401FF',1799158115593050,NULL);
+INSERT INTO "holdfast_outbox" VALUES(3,X'2EC8F7573CF1433E979F8067F86B0F29','orders',X'6B',X'6461746564',X'9192A162C40132',1700000000000000,NULL);
+INSERT INTO "holdfast_outbox" VALUES(4,X'6F726465722D31','orders',X'6B',X'6E616D6564',X'90',1799158115593093,NULL);
+INSERT INTO "holdfast_outbox" VALUES(5,X'CD0C0D09D9994CDBB957277F85C2CE7A','orders',NULL,X'747261636564',X'9192A163C40133',1799158115593142,NULL);
+INSERT INTO "holdfast_outbox" VALUES(6,X'1E8F75A180ED4CF4BB955F81694DA59A','orders',NULL,X'736574206173696465',X'90',1799158115593162,'too large');
+DELETE FROM "sqlite_sequence";
+INSERT INTO "sqlite_sequence" VALUES('holdfast_outbox',6);
+COMMIT;
