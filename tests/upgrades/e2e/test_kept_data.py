@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import holdfast
+from holdfast.common.feature_levels import LOWEST_SERVED
 from holdfast.file_stores.targets import Directory
 from holdfast.storage.identity import NEWEST_FORMAT
 from tests.support.brokers import single
@@ -57,6 +58,8 @@ async def test_a_kept_directory_opens_whole(archive: Path, tmp_path: Path) -> No
             single(tmp_path, cluster_id="kept") as (broker, _),
             holdfast.connect(broker.client_address) as bus,
         ):
+            # Older data has risen to this level by itself, so the checks below see it after that change.
+            assert (await bus.status()).level >= LOWEST_SERVED
             assert (await bus.topic("orders")).partitions == 2
             kept = [(record.key, record.value) async for record in bus.replay("orders")]
             assert sorted(kept) == sorted(ORDERS)
