@@ -70,7 +70,7 @@ def of_space(health: ClusterHealth, activity: Activity, space: Space) -> Iterato
             yield Finding("disk_low", "warn", title, advice, ("topics",), topics)
         elif is_full or used > FULL_SHARE * quota:
             title = f"Broker {node} has used {used / quota:.0%} of its quota"
-            # Brokers before 0.7 do not report their file systems.
+            # The broker's readings may be missing.
             check = "" if node in disks else " Check its file system too."
             advice = f"Raise its quota_bytes, {_STORE_LESS}.{check}{risk}"
             yield Finding("quota_low", "warn", title, advice, ("topics",), topics)

@@ -9,9 +9,9 @@ from __future__ import annotations
 from fnmatch import fnmatchcase
 
 _MEMBER = (
-    "abandon absent_topics broker_selects_copies by_place check_ack compacted_topics consumed definition "
+    "abandon absent_topics by_place check_ack compacted_topics consumed definition "
     "failure fence give_back handle_among hear holds in_order is_outdated is_overdue lease let_go "
-    "max_lease_ms release_overdue release_waiting session settle settled_before subscription take_one "
+    "max_lease_ms release_waiting session settle settled_before subscription take_one "
     "wait_for_leases"
 )
 

@@ -30,10 +30,6 @@ def bus(monkeypatch):
         ["eu.orders[3]@17;"],
         ["eu.orders[3]@17", "2026-01-31T09:00:00.5Z"],
         ["eu.orders", "3", "17"],
-        ["eu.orders", "3:17"],
-        ["eu.orders 3:17"],
-        ["eu.orders:3:17"],
-        ["eu.orders/3@17"],
     ],
 )
 def test_where_accepts_every_spelling(words, capsys):

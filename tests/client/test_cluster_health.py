@@ -30,6 +30,6 @@ def test_a_stray_leader_with_a_higher_term_does_not_make_the_majority_foreign():
     assert [node.role for node in found.nodes] == ["leader", "follower", "leader"]
 
 
-def test_brokers_of_an_older_release_do_not_outnumber_a_newer_term():
+def test_brokers_without_a_history_do_not_outnumber_a_newer_term():
     found = view(broker("n1", "n1", 1, b""), broker("n2", "n1", 1, b""), broker("n3", "n3", 2, b"a"))
     assert found.leader_id == "n3"

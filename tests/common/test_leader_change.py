@@ -4,7 +4,7 @@ from holdfast.common.leader_change import is_leader_change, stopping_error
 from holdfast.errors import UnavailableError
 
 
-def test_a_stopping_broker_sends_the_words_that_clients_of_release_1_3_look_for():
+def test_a_stopping_broker_sends_the_words_that_clients_of_release_1_4_look_for():
     error = stopping_error()
     assert type(error) is UnavailableError
     assert "the broker is stopping" in error.message

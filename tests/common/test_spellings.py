@@ -182,7 +182,7 @@ async def test_a_date_is_the_start_of_its_day(bus):
         (Nack, {"token": "t"}, "delay", "1h", 3600),
         (Extension, {"token": "t"}, "seconds", "1h", 3600),
         (NewRecord, {"value": 1}, "timestamp", "1 Dec 2026 10:00 UTC", NOW),
-        (NewRecord, {"value": 1}, "timestamp", "2026-12-01T09:59:59.999999999Z", NOW),
+        (NewRecord, {"value": 1}, "timestamp", "2026-12-01T10:00:00.000000999Z", NOW),
     ],
 )
 def test_a_json_body_takes_text_within_the_bounds_of_its_field(kind, others, field, text, meaning):

@@ -19,6 +19,6 @@ def test_a_cursor_of_the_widest_topic_fits_the_header_limit_of_nginx():
     assert len(str(Cursor(dict.fromkeys(range(1024), 5), "0123abcd"))) < 150
 
 
-def test_a_cursor_of_release_0_4_is_still_read():
+def test_a_cursor_without_a_window_is_read():
     text = ",".join(f"{partition}:12" for partition in range(100)) + "@0123abcd"
     assert Cursor.parse(text) == Cursor(dict.fromkeys(range(100), 12), "0123abcd")

@@ -64,7 +64,6 @@ class FakeConnection:
         self.link = SimpleNamespace(drain=turns)
         self.committed: dict[tuple[str, int], int] = {}
         self.definition: bus_pb2.GroupDefinition | None = None
-        self.broker_selects_copies = False
         self.compacted_topics = self.absent_topics = frozenset()
         self.gone: list[tuple[str, int]] = []
         self.failure: HoldfastError | None = None

@@ -5,7 +5,6 @@ import sqlite3
 from contextlib import closing
 from datetime import UTC, datetime
 
-import msgspec
 import pytest
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
@@ -104,13 +103,3 @@ async def test_the_relay_s_client_decides_what_a_record_carries_beside_the_calle
     assert [each.get("traceparent") for each in found] == [*carried, None, OWN]
     traced = {"traceparent": carried[0], "tracestate": b"vendor=x"} if carried[0] else {}
     assert found[0] == {"region": b"eu"} | traced
-
-
-def test_the_relay_of_an_earlier_release_finds_the_trace_among_the_headers():
-    with request(1):
-        stored = SqliteOutbox().row("orders", b"1", None, None, None, None)["headers"]
-    # Those relays publish all headers of a row except this one.
-    published = {
-        name: value for name, value in msgspec.msgpack.decode(stored) if name != "holdfast-outbox-put-us"
-    }
-    assert published == {"traceparent": parent(1), "tracestate": b"vendor=x"}

@@ -59,12 +59,6 @@ async def test_a_schema_of_release_0_5_stays_until_it_is_forced_but_its_mode_cha
         await bus.publish("t", {"price": "12,50"})
 
 
-async def test_a_changed_type_warns_if_clients_of_release_0_5_cannot_set_theirs_again(bus):
-    await bus.set_schema("t", legacy_document_of(order()))
-    changed = await bus.set_schema("t", order(("note", str, "")), dry_run=True)
-    assert "release 0.5 may now fail, because of Order.price" in changed.warnings[-1]
-
-
 async def test_an_earlier_version_returns_only_if_its_service_could_not_publish(bus):
     await bus.set_schema("t", order())
     await bus.set_schema("t", order(("shop", str)), force=True, mode="warn")

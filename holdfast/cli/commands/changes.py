@@ -10,16 +10,12 @@ import typer
 from holdfast.cli.framework.command import Session, command
 from holdfast.cli.output.printing import Verbatim, attributes, shown_time
 from holdfast.cli.output.results import Note, Result
-from holdfast.common.feature_levels import FORMER_VALUES
 
 if TYPE_CHECKING:
     from holdfast import Change
     from holdfast.operations.repair_advice import Repair
 
-_EMPTY = (
-    "; a cluster without security keeps 90 days of changes, "
-    f"from feature level {FORMER_VALUES.level} on (holdfast cluster status)"
-)
+_EMPTY = "; a cluster without security keeps 90 days of changes"
 
 
 @command()

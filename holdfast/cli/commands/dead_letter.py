@@ -215,7 +215,7 @@ def discard(
         nonlocal limit
         phrase = counting(session, letters.of_discard)()
         if not yes and letters.exact is not None:
-            limit = letters.exact  # Brokers up to release 1.3 name no time, so only this bounds the discard.
+            limit = letters.exact
         if limit == 0:
             session.call(lambda bus: note_unknown_group(bus, chosen.group))
             Result({"matched": 0, "discarded": 0}, notes=[f"{topic} has no such dead letters"]).print()

@@ -34,7 +34,7 @@ def confirm(
         otherwise: the note for a user who declines.
         cluster: names the cluster for the question. The default is the one that the command connects to.
         count: returns a phrase such as "skips 23 records", or nothing. It is not called before a refusal.
-        scripts_pass: go on if there is no terminal. A question that an earlier release lacked needs this.
+        scripts_pass: ask only in a terminal. Without one, go on as if ``yes`` were set.
 
     Raises:
         typer.BadParameter: there is no terminal.

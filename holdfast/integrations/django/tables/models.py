@@ -21,11 +21,6 @@ class MarkTime(models.Field):
             return float(value) if is_sqlite else datetime.fromtimestamp(float(value), UTC)
         return datetime.fromisoformat(str(value)).timestamp() if is_sqlite else value
 
-    def value_from_object(self, obj: Any) -> Any:
-        """Give ``dumpdata`` a fraction as a date, because releases before 1.0 load only whole numbers."""
-        value = super().value_from_object(obj)
-        return datetime.fromtimestamp(value, UTC).isoformat() if isinstance(value, float) else value
-
 
 class _Meta:
     default_permissions = ()
