@@ -42,7 +42,6 @@ class Worker:
             self.running -= 1
 
         self.runner = Runner(handle, self.member, transaction=self.transaction, timers=self.clock)
-        self.runner.set_commits(free_slots=True)
         self.task = asyncio.create_task(self.runner.run())
         self.member.deliver(*records)
         await self.rest()
