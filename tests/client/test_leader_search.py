@@ -16,6 +16,7 @@ from holdfast.client.transport.connection import Connection
 from holdfast.client.transport.effects import Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import rpc_failure
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import DeadlineExceededError, NoLeaderError, UnavailableError
 from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus
@@ -172,7 +173,8 @@ class Brokers:
             with suppress(TimeoutError):
                 async with asyncio.timeout(request.wait_ms / 1000):
                     await self._election.wait()
-            return ClusterStatus(term=2, role=ROLE_LEADER) if address == self.leader else ClusterStatus()
+            leading = {"term": 2, "role": ROLE_LEADER} if address == self.leader else {}
+            return ClusterStatus(level=LATEST, highest_level=LATEST, **leading)
 
         self.connection._endpoint(address).unary = unary
 

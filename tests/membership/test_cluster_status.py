@@ -13,8 +13,9 @@ import pytest
 from holdfast import connect
 from holdfast.cli.actions.member_checks import still_to_remove
 from holdfast.cli.commands import cluster_changes
-from holdfast.cli.output.cluster_health import check_health
+from holdfast.cli.output.cluster_health import check_health, describe_status
 from holdfast.client.transport.survey import NoAnswer, Survey
+from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, NoLeaderError, UnavailableError
 from holdfast.operations.findings import of_replication
 from holdfast.operations.links import health_after_election
@@ -33,6 +34,8 @@ def status(node_id: str, role: int, history: bytes, term: int, *members: str) ->
         leader_id=node_id if role == LEADER else "n2",
         history=history,
         term=term,
+        level=LATEST,
+        highest_level=LATEST,
         members=[cluster_pb2.Member(node_id=each, client_address=each, connected=True) for each in members],
     )
 
@@ -45,7 +48,7 @@ def answers(monkeypatch: pytest.MonkeyPatch) -> dict[str, cluster_pb2.ClusterSta
     async def ask(_survey, addresses, method, _request):
         if method is Cluster.GetStatus:
             return {at: found[at.removesuffix(":1")] for at in addresses}
-        return dict.fromkeys(addresses, NoAnswer(UnavailableError(""), grpc.StatusCode.NOT_FOUND, ""))
+        return dict.fromkeys(addresses, NoAnswer(UnavailableError(""), grpc.StatusCode.UNIMPLEMENTED, ""))
 
     monkeypatch.setattr(Survey, "ask", ask)
     return found
@@ -150,7 +153,30 @@ def test_a_removal_begins_with_the_dead_and_keeps_a_majority() -> None:
         still_to_remove(five, ["n2", "n3"])
 
 
-def test_brokers_without_a_readiness_check_are_judged_by_their_lag(answers) -> None:
+@pytest.mark.parametrize(
+    ("highest", "blockers", "advice"),
+    [
+        (LATEST, [{"node_id": "n1", "reason": "is away"}], "n1 is away.*cluster upgrade --without NODE`"),
+        (LATEST, [], "now, run `holdfast cluster upgrade`"),
+        (10, [], "to release 1.4, and then run `holdfast cluster upgrade`"),
+    ],
+)
+def test_a_cluster_below_level_11_says_what_it_waits_for(answers, highest, blockers, advice) -> None:
+    names = ("n1", "n2", "n3")
+    low = cluster_pb2.ClusterStatus(
+        level=10, highest_level=highest, level_blockers=blockers, level_rises_at_us=1
+    )
+    for name in names:
+        answers[name] = status(name, LEADER if name == "n2" else FOLLOWER, b"h", 2, *names)
+        answers[name].MergeFrom(low)
+    health = health_at("n2", readiness=True)
+    with pytest.raises(FailedPreconditionError, match=f"level 10, and serves no clients.*{advice}"):
+        check_health(health)
+    assert all("waits for feature level 11" in each.unready for each in health.brokers)
+    assert [line for line in describe_status(health) if isinstance(line, str)] == ["feature level 10"]
+
+
+def test_brokers_behind_a_proxy_without_a_readiness_check_are_judged_by_their_lag(answers) -> None:
     names = ("n1", "n2", "n3")
     answers |= {name: status(name, LEADER if name == "n2" else FOLLOWER, b"h", 2, *names) for name in names}
     answers["n2"].members[2].lag_entries = 5_000

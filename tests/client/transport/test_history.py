@@ -1,4 +1,4 @@
-"""Addresses that lead to another cluster. The fake brokers check no history, like those of release 0.3."""
+"""Addresses that lead to another cluster. The fake brokers check no history, so the client must."""
 
 import asyncio
 from dataclasses import replace
@@ -45,9 +45,8 @@ async def test_a_client_stays_while_a_given_broker_of_its_history_has_a_leader(c
         await other.nodes[0].start()
         other.term = 9
         connection = bus._connected
-        stray = next(each for each in connection.endpoints if each.address in other.endpoints)
         async with asyncio.timeout(10):
-            while stray.verified:
+            while connection._history_watch._task is None:
                 await connection.newer_leader(1)
                 await asyncio.sleep(0.05)
         await connection._history_watch._task
