@@ -53,7 +53,7 @@ CALLS = {
     "publish": lambda bus: bus.publish("t", b"x"),
     "transaction": commit,
     "replay": lambda bus: first(bus.replay("t")),
-    "subscribe": lambda bus: first(bus.subscribe("t", group="g")),
+    "subscribe": lambda bus: first(bus.subscribe("t", group="g", give_up_after=1.0)),
     "dead letters": lambda bus: first(bus.dead_letters("t")),
 }
 
