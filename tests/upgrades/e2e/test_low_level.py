@@ -38,7 +38,7 @@ async def test_two_of_three_founders_get_no_call_until_the_level_is_raised(tmp_p
                 assert re.search(r"serves no clients.*n3 is away.*cluster upgrade --without", text, re.DOTALL)
             assert await bus.digest() is not None
 
-            await asyncio.to_thread(run, "cluster", "upgrade", "--without", "n3", "--yes")
+            await asyncio.to_thread(run, "cluster", "upgrade", "--without", "n3")
             await bus.create_topic("t", partitions=1)
             await bus.publish("t", b"x")
             assert [record.value async for record in bus.replay("t", linearizable=True)] == [b"x"]
