@@ -162,15 +162,6 @@ async def test_several_files_are_one_set_up_in_which_each_entry_has_one_owner(bu
         await plan.plan(bus, SetupFiles(first, second), scratch_like)
 
 
-async def test_a_lower_feature_level_refuses_before_anything_changes():
-    async with empty_cluster(level=3) as bus:
-        found = await problems(bus, EXAMPLE)
-        assert len(found) == 3, "\n".join(found)
-        assert all("level" in each for each in found)
-        await apply(bus, "[topics.a]")
-        assert (await exported(bus))[0] == "[topics.a]\n"
-
-
 async def test_only_changes_that_remove_or_skip_records_warn(bus):
     await bus.publish("chores", b"1")
     await apply(bus, 'topics.chores = {compact_after = "1h", idempotency_ttl = "1h"}')

@@ -17,6 +17,7 @@ from holdfast.client.transport.effects import Effects
 from holdfast.client.transport.endpoint import Endpoint
 from holdfast.client.transport.failures import rpc_failure
 from holdfast.cluster.levels import LATEST
+from holdfast.cluster.raft.settings import EngineSettings
 from holdfast.cluster.state.machine import StateMachine
 from holdfast.errors import DeadlineExceededError, NoLeaderError, UnavailableError
 from holdfast.v1.cluster_pb2 import ROLE_LEADER, ClusterStatus
@@ -26,7 +27,7 @@ OUTAGE_S = 10.0
 
 
 def test_a_long_outage_is_no_storm_of_questions_and_ends_soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    sim = SimCluster(3, seed=1, machine=StateMachine)
+    sim = SimCluster(3, seed=1, machine=StateMachine, settings=EngineSettings(max_level=LATEST))
     front = Front(sim)
     sim.elect()
     asked: list[float] = []
@@ -65,7 +66,7 @@ def test_a_long_outage_is_no_storm_of_questions_and_ends_soon(monkeypatch: pytes
 
 
 def test_idle_subscriptions_ask_once_and_notice_a_new_leader(monkeypatch: pytest.MonkeyPatch) -> None:
-    sim = SimCluster(3, seed=1, machine=StateMachine)
+    sim = SimCluster(3, seed=1, machine=StateMachine, settings=EngineSettings(max_level=LATEST))
     front = Front(sim)
     leader = sim.elect()
     asked = []

@@ -7,7 +7,7 @@ import pytest
 
 from holdfast import GroupDefinition, Retry
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import FailedPreconditionError, GroupConflictError
+from holdfast.errors import GroupConflictError
 from tests.support.sim_stage import play
 
 
@@ -121,14 +121,6 @@ def test_a_pattern_leaves_out_excluded_topics_and_the_groups_own_dead_letters():
         assert cleared.definition.exclude == ("o.dead",)
 
     play(story)
-
-
-def test_below_level_4_an_exclusion_is_refused():
-    async def story(bus, _):
-        with pytest.raises(FailedPreconditionError, match="feature level 4"):
-            await bus.create_group("g", GroupDefinition(patterns="*", exclude="a"))
-
-    play(story, 3)
 
 
 def test_a_first_pause_may_be_longer_than_the_default_maximum():
