@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
 from holdfast.cluster.archive.ownership import MARKER
 from holdfast.cluster.archive.planning import Sizes
 from holdfast.cluster.levels import LATEST
@@ -30,8 +32,8 @@ def archived_values(store, objects):
 class Cluster(Stage):
     """Has a topic ``t``. ``places`` holds a bucket for each location, and for brokers that see another."""
 
-    def __init__(self, seed=1, level=LATEST, nodes=3):
-        super().__init__(seed, level, nodes, engine=ENGINE)
+    def __init__(self, seed=1, nodes=3):
+        super().__init__(seed, LATEST, nodes, engine=ENGINE)
         self.attach(MemoryBucket())
         self.client(lambda bus: bus.create_topic("t", partitions=1))
 
@@ -125,8 +127,14 @@ class Original(Cluster):
         self.client(lambda bus: bus.delete_unknown_archive_objects(names))
 
 
-def archiving(level=LATEST, nodes=1):
-    cluster = Original(level=level, nodes=nodes)
+def without_salts():
+    """Return a context in which new objects get names as they did below feature level 6."""
+    stock = log_pb2.OpenObjectOp
+    return patch.object(log_pb2, "OpenObjectOp", lambda topic_id, salt: stock(topic_id=topic_id))
+
+
+def archiving(nodes=1):
+    cluster = Original(nodes=nodes)
     cluster.begin()
     cluster.archived()
     return cluster

@@ -1,9 +1,5 @@
 """A directory, obstore and memory behave alike as the archive's bucket."""
 
-import asyncio
-from unittest.mock import Mock
-
-import obstore
 import pytest
 
 from holdfast.errors import UnavailableError
@@ -29,29 +25,3 @@ async def test_a_failing_store_is_unavailable_and_not_damaged(tmp_path):
     (tmp_path / "file").touch()
     with pytest.raises(UnavailableError, match="Not a directory"):
         await open_bucket(str(tmp_path / "file")).read("x")
-
-
-@pytest.mark.parametrize("kind", ["directory", "obstore"])
-async def test_one_of_many_writers_creates_an_object(kind, tmp_path):
-    bucket = open_bucket(str(tmp_path) if kind == "directory" else "memory:///")
-    won = await asyncio.gather(*(bucket.create("a/1/x", bytes([n]) * 100_000) for n in range(16)))
-    assert (sum(won), await bucket.create("a/1/x", b"late")) == (1, False)
-    assert await bucket.read("a/1/x") == bytes([won.index(True)]) * 100_000
-    assert await bucket.names() == ["a/1/x"]
-
-
-@pytest.mark.parametrize("condition", ["ignored", "refused", "decides"])
-async def test_a_taken_name_is_kept_whatever_a_store_does_with_the_condition(condition, monkeypatch):
-    stock, bucket = obstore.put, open_bucket("memory:///")
-
-    def put(store, path, file, mode=None, **options):
-        if mode == "create" and condition == "refused":
-            raise obstore.exceptions.GenericError("501 Not Implemented")
-        return stock(store, path, file, **options)
-
-    if condition == "decides":
-        monkeypatch.setattr(obstore, "head", Mock(side_effect=FileNotFoundError))
-    else:
-        monkeypatch.setattr(obstore, "put", put)
-    assert [await bucket.create("x", data) for data in (b"first", b"second")] == [True, False]
-    assert await bucket.read("x") == b"first"

@@ -1,16 +1,17 @@
 """The leader deletes an object only if no member, no twin and no upload can need it."""
 
+from contextlib import nullcontext
 from unittest.mock import AsyncMock
 
 import pytest
 
 from holdfast.cluster.archive.ownership import MARKER
-from holdfast.cluster.levels import LATEST
 from holdfast.errors import UnavailableError
 from holdfast.rpc.features.archive import cleaning
 from holdfast.rpc.features.archive.engine import Archive
 from holdfast.storage import archive
 from holdfast.v1 import log_pb2
+from tests.archive.kit import without_salts
 
 from .kit import VALUES, Cluster
 
@@ -55,9 +56,10 @@ def fail_an_upload(cluster):
     cluster.wait(lambda: b"failed" in cluster.bucket.objects.values())
 
 
-@pytest.mark.parametrize("level", [5, LATEST])
-def test_a_dead_object_stays_for_the_set_time_because_backups_need_it(archiving, level):
-    cluster = archiving(level=level)
+@pytest.mark.parametrize("names", [without_salts, nullcontext])
+def test_a_dead_object_stays_for_the_set_time_because_backups_need_it(archiving, names):
+    with names():
+        cluster = archiving()
     cluster.keep_dead_objects(10)
     cluster.expire()
     cluster.sim.run_for(9)
@@ -192,16 +194,19 @@ def test_an_object_that_another_leader_fills_during_a_cleaning_stays(archiving):
     assert cluster.archived() == [*VALUES, b"open"]
 
 
-def test_a_failed_upload_below_level_6_spares_the_object_that_a_twin_has_stored_under_its_name(archiving):
+def test_a_failed_upload_without_a_salt_spares_the_object_that_a_twin_has_stored_under_its_name(archiving):
     async def time_out(name, data):
-        del cluster.bucket.create
+        del cluster.bucket.write
         cluster.bucket.objects[name] = b"twin"
         raise UnavailableError("no answer")
 
-    cluster = archiving(level=5)
-    cluster.bucket.create = time_out
-    cluster.publish([b"real"])
-    assert cluster.archived() == [*VALUES, b"real"]
+    cluster = archiving()
+    cluster.leader[Archive].twins.interval_s = 60.0
+    cluster.sim.run_for(3)
+    cluster.bucket.write = time_out
+    with without_salts():
+        cluster.publish([b"real"])
+        assert cluster.archived() == [*VALUES, b"real"]
     cluster.wait(lambda: all(row.used for row in cluster.rows()))
     assert b"twin" in cluster.bucket.objects.values()
 

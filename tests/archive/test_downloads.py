@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from holdfast.cluster.levels import LATEST
 from holdfast.errors import UnavailableError
 from holdfast.rpc.features.archive.engine import Archive
 from holdfast.storage import archive
@@ -14,8 +13,8 @@ from .kit import VALUES, Cluster
 
 
 @pytest.fixture
-def cluster(request):
-    made = Cluster(level=getattr(request, "param", LATEST), nodes=1)
+def cluster():
+    made = Cluster(nodes=1)
     made.begin()
     made.archived()
     yield made
@@ -62,15 +61,3 @@ def test_a_missing_object_of_a_deleted_topic_fails_like_any_other(cluster):
     del cluster.bucket.objects[cluster.objects()[0]]
     with pytest.raises(DamagedChunkError, match="is missing"):
         download(cluster, chunk)
-
-
-@pytest.mark.parametrize("cluster", [5], indirect=True)
-def test_an_intact_read_ends_the_alarm_below_level_6(cluster):
-    chunk, (name,) = first_chunk(cluster), cluster.objects()
-    data = cluster.bucket.objects.pop(name)
-    with pytest.raises(DamagedChunkError):
-        download(cluster, chunk)
-    assert name in cluster.leader[Archive].read_problem
-    cluster.bucket.objects[name] = data
-    download(cluster, chunk)
-    assert cluster.leader[Archive].read_problem == ""

@@ -14,15 +14,15 @@ from holdfast.rpc.features.archive.engine import Archive
 from holdfast.storage import archive, chunks
 from holdfast.v1 import log_pb2
 
-from .kit import VALUES, archiving
+from .kit import archiving
 
 OLD_TRACE, OLD_OBJECT = trace_name(b"\xab", b"saltsalt"), "ab/1/000000000001.chunks"
 
 
 @pytest.fixture
-def real(request):
+def real():
     """Give a cluster with one object, whose next regular look for twins is a minute away."""
-    cluster = archiving(getattr(request, "param", LATEST))
+    cluster = archiving()
     cluster.leader[Archive].twins.interval_s = 60.0
     cluster.sim.run_for(3)
     yield cluster
@@ -110,34 +110,15 @@ def test_the_store_keeps_a_trace_while_writes_fail(real):
     assert traces(real)
 
 
-@pytest.mark.parametrize("real", [5], indirect=True)
-@pytest.mark.parametrize("by", ["listing", "upload"])
-def test_a_taken_name_proves_a_twin_below_level_6_also_after_an_earlier_take_over(real, by):
+def test_a_taken_name_without_a_salt_proves_a_twin_also_after_an_earlier_take_over(real):
     real.take_over()
     with real.leader.store.read() as reader:
         name = f"{real.objects()[0].rpartition('/')[0]}/{archive.next_number(reader):012}.chunks"
     real.bucket.objects[name] = b"twin"
-    if by == "upload":
-        real.publish([b"real"])
-        real.archived()
-    else:
-        real.unknown()
+    real.unknown()
     assert (real.knows_twin(), real.bucket.objects[name]) == (True, b"twin")
 
 
-@pytest.mark.parametrize("real", [5], indirect=True)
-def test_a_repeated_request_below_level_6_does_not_look_like_a_twin(real):
-    async def repeat(name, data):
-        del real.bucket.create
-        await real.bucket.create(name, data)
-        return await real.bucket.create(name, data)
-
-    real.bucket.create = repeat
-    real.publish([b"more"])
-    assert (real.archived(), real.knows_twin()) == ([*VALUES, b"more"], False)
-
-
-@pytest.mark.parametrize("real", [5], indirect=True)
 def test_the_objects_of_a_dismissed_twin_can_be_deleted_also_after_a_second_take_over(real):
     name = f"{real.objects()[0].rpartition('/')[0]}/000000000099.chunks"
     real.bucket.objects[name] = b"twin"
@@ -146,12 +127,6 @@ def test_the_objects_of_a_dismissed_twin_can_be_deleted_also_after_a_second_take
         real.take_over()
     real.delete(real.unknown())
     assert name not in real.objects()
-
-
-@pytest.mark.parametrize(("real", "salted"), [(5, False), (6, True)], indirect=["real"])
-def test_names_have_a_salt_from_the_level_at_which_all_brokers_can_read_them(real, salted):
-    assert [name.count("-") for name in real.objects()] == [salted]
-    assert (bool(traces(real)), real.leader[Archive].problem) == (salted, "")
 
 
 @pytest.mark.parametrize(("real", "suffix"), [(5, ""), (LATEST, ""), (LATEST, ".part")], indirect=["real"])

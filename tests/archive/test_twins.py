@@ -11,7 +11,6 @@ from holdfast.chaos.sim import services
 from holdfast.chaos.sim.clients.twin import Twin
 from holdfast.cluster.archive.ownership import TRACES, trace_name
 from holdfast.cluster.configuration import Parent
-from holdfast.cluster.levels import LATEST
 from holdfast.errors import FailedPreconditionError, HoldfastError, UnavailableError
 from holdfast.rpc.features.archive.bucket import MemoryBucket
 from holdfast.rpc.features.archive.engine import Archive
@@ -38,9 +37,8 @@ def keep():
         assert cluster.front.loops.errors == []
 
 
-@pytest.mark.parametrize("level", [5, LATEST])
-def test_twins_archive_side_by_side_and_delete_nothing_until_the_operator_decides(keep, level):
-    real = keep(archiving(level))
+def test_twins_archive_side_by_side_and_delete_nothing_until_the_operator_decides(keep):
+    real = keep(archiving())
     copy = keep(Copy(Twin(real.sim), real.bucket))
     copy.sim.run_for(2)
     real.publish([b"real"])
@@ -64,9 +62,8 @@ def test_twins_archive_side_by_side_and_delete_nothing_until_the_operator_decide
     assert (real.objects(), real.knows_twin()) == ([], False)
 
 
-@pytest.mark.parametrize("level", [5, LATEST])
-def test_an_old_copy_spares_new_objects_also_after_a_take_over(keep, level):
-    real = keep(archiving(level))
+def test_an_old_copy_spares_new_objects_also_after_a_take_over(keep):
+    real = keep(archiving())
     snapshot = Twin(real.sim)
     real.publish([b"real"])
     real.archived()

@@ -17,8 +17,8 @@ from holdfast.rpc.features.archive.jobs import ArchiveCleaning
 def _evicts_before_upload() -> AbstractContextManager[None]:
     stock, uploads = Archive.write_checked, []
 
-    async def write_checked(self: Archive, name: str, data: bytes, *, if_absent: bool = False) -> None:
-        uploads.append(asyncio.gather(stock(self, name, data, if_absent=if_absent), return_exceptions=True))
+    async def write_checked(self: Archive, name: str, data: bytes) -> None:
+        uploads.append(asyncio.gather(stock(self, name, data), return_exceptions=True))
 
     return replaced(Archive, "write_checked", write_checked)
 

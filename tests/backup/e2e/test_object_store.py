@@ -11,7 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from unittest.mock import Mock
 
 import obstore.store
 import pytest
@@ -47,15 +46,6 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
             yield "s3://backups"
     finally:
         server.stop()
-
-
-def test_s3_refuses_the_later_of_two_writers(bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    target = open_target(f"{bucket}/archive")
-    assert [target.create("x", data) for data in (b"first", b"second")] == [True, False]
-    # Both writers of a race find the name free, so only the condition of the write decides.
-    monkeypatch.setattr(obstore, "head", Mock(side_effect=FileNotFoundError))
-    assert not target.create("x", b"third")
-    assert (target.read("x"), target.sizes()) == (b"first", {"x": 5})
 
 
 async def test_a_backup_in_an_object_store_comes_back(tmp_path: Path, bucket: str) -> None:
