@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from holdfast import BacklogLimit, GroupDefinition, Nack, Record, RejectRecord, subscriber
-from holdfast.common.feature_levels import REDRIVES
+from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.errors import InvalidArgumentError
 
 MAIL = GroupDefinition(topics=["shop.orders"], ordering="none", dead_letter="shop.dead")
@@ -164,8 +164,11 @@ async def test_compaction_removes_nothing_because_of_a_copy(bus, test):
 
 async def test_a_copy_for_which_release_0_4_compacted_a_key_reaches_every_reader(bus, test, monkeypatch):
     await bus.change_topic("shop.orders", compact_after_ms=1)
+    stock = record_format.redriven
     with monkeypatch.context() as release_0_4:
-        release_0_4.setattr("holdfast.cluster.redriving.REDRIVES", REDRIVES._replace(level=99))
+        release_0_4.setattr(
+            record_format, "redriven", lambda letter, **how: stock(letter, **how | {"keeps_key": False})
+        )
         release_0_4.setattr("holdfast.common.redrives.superseding_keys", lambda topic, batch: batch.keys)
         await bus.redrive_dead_letters("shop.dead", force=True)
         await test.advance(60)

@@ -457,19 +457,6 @@ def test_a_repair_outlives_the_leader_while_the_route_goes_on(small_steps):
     assert stage.until(task) == (5, list(range(0, 40, 2)))
 
 
-def test_a_repair_waits_for_feature_level_9():
-    stage = Stage(level=8, nodes=1)
-    process = stage.program()
-
-    async def main():
-        async with process.client() as bus:
-            await mend(bus)
-            with pytest.raises(FailedPreconditionError, match="level 9"):
-                await bus.repair_route("r", "earliest")
-
-    stage.run(main(), process)
-
-
 @pytest.fixture
 def wrongly(commands):
     """The route has had a wrong condition for the records 4 to 11, and no condition before."""

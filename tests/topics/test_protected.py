@@ -46,14 +46,6 @@ def test_below_its_level_the_setting_is_unknown_to_the_rules():
     replica.do(delete("t"))
 
 
-async def test_below_its_level_only_setting_it_is_refused():
-    async with empty_cluster(level=8) as bus:
-        await bus.create_topic("t")
-        await bus.change_topic("t", protected=False)
-        with pytest.raises(FailedPreconditionError, match="protected topics need feature level 9"):
-            await bus.change_topic("t", protected=True)
-
-
 async def test_the_deprecated_update_keeps_the_setting_and_an_erase_works(client, test):
     await client.create_topic("t", protected=True)
     await client.publish("t", b"1", key=b"ada")

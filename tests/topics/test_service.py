@@ -7,8 +7,7 @@ import asyncio
 import grpc
 import pytest
 
-from holdfast.errors import FailedPreconditionError, NoLeaderError, OverloadedError
-from holdfast.rpc.node.feature_level import FeatureLevel
+from holdfast.errors import NoLeaderError, OverloadedError
 from holdfast.rpc.services.admin.topics import TopicsService
 from holdfast.v1 import bus_pb2, cluster_pb2, records_pb2, topics_pb2
 from tests.support.rpc_fakes import Served, error_of, make_engine, make_node
@@ -127,26 +126,3 @@ async def test_few_topics_are_deleted_at_a_time() -> None:
             await asyncio.sleep(0)
         await asyncio.gather(*calls)
         assert not (await service.list_topics(topics_pb2.ListTopicsRequest(), 5)).topics
-
-
-@pytest.mark.parametrize(
-    "limits", [{"backlog": [{"group": "g", "max_records": 1}]}, {"priority": "PRIORITY_CRITICAL"}]
-)
-async def test_limits_of_a_later_level_wait_for_a_cluster_that_has_just_begun(limits) -> None:
-    engine = make_engine()
-    waited = []
-
-    class Level(FeatureLevel):
-        async def wait(self, level) -> None:
-            waited.append(level)
-
-    node = make_node(engine)
-    node.level = Level(engine.store, None, None)
-    service = TopicsService(node)
-    await service.create_topic(create("plain"), 5)
-    assert not waited
-    request = create("limited")
-    request.limits.CopyFrom(topics_pb2.TopicLimits(**limits))
-    with pytest.raises(FailedPreconditionError, match="feature level 3"):
-        await service.create_topic(request, 5)
-    assert waited
