@@ -95,8 +95,6 @@ def test_an_id_of_any_length_and_one_of_the_first_protocol_become_keys(app, bus,
 @pytest.mark.parametrize(
     ("options", "warning"),
     [
-        ({"global_keyprefix": "staging"}, "take each other's tasks. Give each its own option 'prefix'"),
-        ({"queue_name_prefix": "staging"}, "'prefix'"),
         ({"queue_order_strategy": "priority"}, "take turns"),
         ({"priority_steps": [0, 5]}, "take turns"),
         ({"deadletter_queue": "lost"}, "matches no queue"),
@@ -117,6 +115,22 @@ def test_an_ignored_option_that_matters_is_logged_once_and_changes_nothing(
     assert [repr(next(iter(options))) in each and warning in each for each in logged] == [True] * bool(
         warning
     )
+
+
+@pytest.mark.parametrize("option", ["global_keyprefix", "queue_name_prefix"])
+def test_the_prefix_of_another_broker_is_refused_for_publishers_and_readers(endpoint, option):
+    url, options = f"holdfast://{endpoint}", {option: "staging"}
+    refusal = f"{option}.*its own option 'prefix'"
+    with (
+        Celery(broker=url, broker_transport_options=options, set_as_current=False) as staging,
+        pytest.raises(ConfigurationError, match=refusal),
+    ):
+        staging.send_task("total")
+    with (
+        Connection(url, transport_options=options) as reader,
+        pytest.raises(ConfigurationError, match=refusal),
+    ):
+        reader.connect()
 
 
 def test_a_revoked_task_of_a_chord_still_reaches_a_worker(app, bus, prefix):
