@@ -1,4 +1,4 @@
-"""With ``strict_order``, a key's rows wait behind its row that is set aside, in SQLite and PostgreSQL."""
+"""By default, a key's rows wait behind its row that is set aside, in SQLite and PostgreSQL."""
 
 import asyncio
 import inspect
@@ -54,7 +54,7 @@ class Shop:
 
     @asynccontextmanager
     async def running(self, **options):
-        relay = Relay(self.bus, self.outbox, self.open, **{"strict_order": True} | options)
+        relay = Relay(self.bus, self.outbox, self.open, **options)
         task = asyncio.create_task(relay.run())
         try:
             yield
@@ -224,7 +224,7 @@ async def test_a_patch_that_follows_the_plan_of_a_request_keeps_strict_order(sho
     assert shop.log(b"k") == [1]
 
 
-async def test_without_the_option_later_rows_pass(shop):
+async def test_without_strict_order_later_rows_pass(shop):
     shop.put((b"k", -1), (b"k", 2))
     await shop.relay(strict_order=False)
     assert shop.log(b"k") == [2]

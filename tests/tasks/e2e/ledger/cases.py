@@ -259,6 +259,17 @@ def test_a_row_that_was_set_aside_can_be_sent_again(django_bus):
     assert values(django_bus, "booked") == ["again"]
 
 
+def test_the_later_rows_of_a_key_wait_for_a_refused_row(django_bus):
+    publish_many("booked", ["first", LARGE, "last", "other"], ["k", "k", "k", "other"])
+    with pytest.raises(FailedPreconditionError, match="TooLarge"):
+        django_bus.settle()
+    assert sorted(values(django_bus, "booked")) == ["first", "other"]
+    bus.change_topic("booked", max_record_bytes=2 << 20)
+    resend()
+    django_bus.settle()
+    assert [text for text in values(django_bus, "booked") if text != "other"] == ["first", LARGE, "last"]
+
+
 def test_tasks_go_through_the_outbox_and_wait_for_their_time(django_bus):
     with transaction.atomic():
         write.enqueue("rolled back")
@@ -419,6 +430,7 @@ def test_the_other_outboxes_name_the_right_call(outbox):
         ({"HOLDFAST": {"ADDRESS": "a b:x"}}, "ADDRESS.*not host:port"),
         ({"HOLDFAST": {"OPTIONS": {"tokn": ""}}}, "OPTIONS.*tokn"),
         ({"HOLDFAST": {"DATABASE": "main"}}, "'DATABASE'.*'main'"),
+        ({"HOLDFAST": {"RELAY_DATABASE": "main"}}, "'RELAY_DATABASE'.*'main'"),
         ({"HOLDFAST": {"SETUP": "missing.toml"}}, "'SETUP'.*missing.toml"),
         ({"DATABASE_ROUTERS": [Mock(allow_migrate=lambda db, _, **__: db == "other")]}, "DATABASE_ROUTERS"),
     ],

@@ -5,7 +5,7 @@ import logging
 import re
 import signal
 import sys
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from unittest.mock import MagicMock, patch
@@ -28,6 +28,7 @@ from holdfast.integrations.django.database import connect_anew
 from holdfast.integrations.django.framework import base
 from holdfast.integrations.django.management.commands import holdfast_worker
 from holdfast.integrations.django.tables.models import Inbox, Outbox
+from holdfast.outbox import DatabaseError
 from holdfast.testing import TestBus
 from holdfast.testing.django import project_test_bus
 
@@ -216,13 +217,32 @@ def test_the_worker_warns_if_its_threads_outnumber_the_pool(caplog, spare):
     [(7, [7], False), (99, [7, *[8, 7] * 3], False), (99, [7, 7], True), (99, [7, 8, 8], True)],
     ids=["direct", "session pooling", "the last used session comes first", "a new session appears"],
 )
-def test_the_relay_warns_of_a_transaction_pooler(caplog, greeted_by, sessions, is_shared):
+def test_the_relay_refuses_a_transaction_pooler(greeted_by, sessions, is_shared):
     relay = start_worker()[1][0]
     pooled = MagicMock(vendor="postgresql", **{"connection.info.backend_pid": greeted_by})
     pooled.cursor().__enter__().fetchone.side_effect = [[each] for each in sessions]
-    with patch.object(connections, "create_connection", return_value=pooled):
+    other = MagicMock(cursor=pooled.cursor)
+    refusal = pytest.raises(DatabaseError, match=r"transaction pooler.*HOLDFAST\['RELAY_DATABASE'\]")
+    with (
+        patch.object(connections, "create_connection", side_effect=[pooled, other]),
+        refusal if is_shared else nullcontext(),
+    ):
         relay.connect()
-    assert ("transaction pooler" in caplog.text) == is_shared
+    assert pooled.close.called == is_shared
+
+
+def test_the_relay_connects_through_its_own_alias(settings):
+    relay = start_worker()[1][0]
+    settings.HOLDFAST = {"RELAY_DATABASE": "direct"}
+    with (
+        patch.dict(connections.settings, direct=connection.settings_dict),
+        patch.object(connections, "create_connection") as create,
+    ):
+        create.return_value.vendor = connection.vendor
+        with patch.object(pools, "_shares_sessions", return_value=False):
+            relay.connect()
+        del connections["direct"]
+    assert {call.args for call in create.call_args_list} == {("direct",)}
 
 
 def test_a_command_gets_the_address_and_the_credentials_of_the_project(
