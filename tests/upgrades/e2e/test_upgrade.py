@@ -336,7 +336,7 @@ def test_a_broker_of_release_1_3_is_refused_and_does_no_harm(tmp_path: Path) -> 
     for broker in cluster.brokers.values():
         broker.release = tree
         broker.env |= PATIENT
-    advice = "runs a release before 1.4, .* upgrade all brokers to 1.4 first, or stop them all"
+    advice = "runs a release before 1.4, .* upgrade all brokers to 1.4 first, or stop all"
 
     def upgrade(node_id: str, old: str) -> None:
         """Start a broker with this release, and wait until both it and an old one have logged the advice."""
