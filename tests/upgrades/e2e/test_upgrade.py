@@ -283,7 +283,7 @@ def upgrade_from_a_low_level(cluster: LocalCluster, tree: Path, level: int, cure
         asyncio.run(check_replicas(cluster, load.finish()))
 
 
-@pytest.mark.release
+@pytest.mark.release(but=["lead FOLLOWER"])
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("cure", ["lead FOLLOWER", "upgrade --without n3"])
 def test_a_cluster_whose_third_founder_never_came_is_upgraded(
@@ -297,7 +297,7 @@ def test_a_cluster_whose_third_founder_never_came_is_upgraded(
         upgrade_from_a_low_level(cluster, released_tree, LAST_LEVEL - 1, cure.split())
 
 
-@pytest.mark.release(but=["5-lead FOLLOWER"])
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("cure", ["lead FOLLOWER", "upgrade"])
 @pytest.mark.parametrize("level", [FIRST, 5])
