@@ -19,9 +19,9 @@ EXAMPLE = _PAGE.read_text().partition("<<'END'\n")[2].partition("END\n")[0]
 
 
 @asynccontextmanager
-async def empty_cluster(level=LATEST, archive=False):
+async def empty_cluster(archive=False):
     clock = VirtualClock()
-    node = LocalNode(LocalBroker(clock, level), clock)
+    node = LocalNode(LocalBroker(clock, LATEST), clock)
     try:
         async with local_client(node, clock, archive=archive) as bus:
             yield bus

@@ -33,15 +33,14 @@ def test_a_deploy_starts_after_a_limit_was_raised(limit):
     play(story)
 
 
-@pytest.mark.parametrize(
-    ("level", "limit", "made"), [(9, 16 << 20, 16 << 20), (8, 1_000, 1_000 + (16 << 10))]
-)
-def test_a_worker_makes_a_dead_letter_topic_that_its_cluster_accepts(level, limit, made):
+def test_a_worker_makes_a_dead_letter_topic_that_its_cluster_accepts():
+    limit = 16 << 20
+
     async def story(bus, worker):
         await bus.change_topic("a", max_record_bytes=limit)
         await bus.publish("a", "good")
         async with worker("a", dead_letter="dead") as seen:
             assert seen == ["good"]
-        assert (await bus.topic("dead")).max_record_bytes == made
+        assert (await bus.topic("dead")).max_record_bytes == limit
 
-    play(story, level)
+    play(story)

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from holdfast import Record
 from holdfast.client.handlers.definition.breaker import Breaker
 from holdfast.client.handlers.scheduling.core import CANCEL_GRACE, RunnerCore
 from holdfast.client.handlers.scheduling.job import Cancel, Leave, Pause, Resume, Settle, Warn
@@ -18,13 +19,20 @@ from holdfast.client.model.handler_errors import (
     RetryLater,
 )
 from holdfast.client.model.verdict import Outcome, Verdict
-from holdfast.headers import REDRIVE_GROUP
 
 from .kit import begun, options, outcomes, record, told
 
+UNKNOWN = (("type", b"unknown"),)
+
+
+def is_unknown(record: Record) -> bool:
+    return record.headers == UNKNOWN
+
 
 def core(*, threaded: bool = False, **given: Any) -> RunnerCore:
-    return RunnerCore(options(**{"ordering": "none", "concurrency": 2, **given}), threaded=threaded)
+    return RunnerCore(
+        options(**{"ordering": "none", "concurrency": 2, **given}), threaded=threaded, skips=is_unknown
+    )
 
 
 HALF_OPEN = Warn("the breaker half-opens: one record is tried")
@@ -158,18 +166,18 @@ def test_room_is_the_prefetch_minus_the_records_held() -> None:
     assert runner.room == 1
 
 
-def test_a_record_redriven_for_another_group_is_acknowledged_without_a_call() -> None:
+def test_a_skipped_record_is_acknowledged_without_a_call() -> None:
     runner = core()
-    other = record(1, headers=((REDRIVE_GROUP, b"ledger"),))
-    ours = record(2, headers=(("x", b""), (REDRIVE_GROUP, b"billing")))
+    other = record(1, headers=UNKNOWN)
+    ours = record(2, headers=(("type", b"known"),))
     out = runner.deliver([other, ours], 0.0)
     assert outcomes(out) == [(1, "ack")]
     assert [job.record.offset for job in begun(out)] == [2]
 
 
-def test_an_exactly_once_group_skips_a_redrive_for_another_group_in_a_transaction() -> None:
+def test_an_exactly_once_group_skips_a_record_in_a_transaction() -> None:
     runner = core(semantics="exactly_once")
-    (job,) = begun(runner.deliver([record(1, headers=((REDRIVE_GROUP, b"ledger"),))], 0.0))
+    (job,) = begun(runner.deliver([record(1, headers=UNKNOWN)], 0.0))
     assert job.batch[0].skip
 
 
@@ -352,12 +360,12 @@ def test_an_open_breaker_pauses_delivery_and_releases_records() -> None:
     assert runner.tick(14.9) == []
 
 
-def test_a_redrive_for_another_group_is_not_a_breaker_trial() -> None:
+def test_a_skipped_record_is_not_a_breaker_trial() -> None:
     runner = core(breaker=Breaker(failures=1, within=60.0, rest=5.0))
     (job,) = begun(runner.deliver([record(0)], 0.0))
     runner.ended(job, ValueError(), 0.0)
     assert runner.tick(5.0) == [HALF_OPEN, Resume(1)]
-    out = runner.deliver([record(1, headers=((REDRIVE_GROUP, b"ledger"),))], 5.0)
+    out = runner.deliver([record(1, headers=UNKNOWN)], 5.0)
     assert outcomes(out) == [(1, "ack")]
     assert out[-1] == Resume(1), "one is still to be tried"
     assert Resume(1) not in runner.deliver([record(2)], 5.0)

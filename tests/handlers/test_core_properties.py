@@ -24,7 +24,6 @@ from holdfast.client.handlers.scheduling.job import (
 )
 from holdfast.client.model.handler_errors import ParkRecord, PayloadError, RejectRecord, RetryLater
 from holdfast.client.model.types import Record
-from holdfast.headers import REDRIVE_GROUP
 
 from .kit import options, record
 
@@ -63,7 +62,11 @@ class Machine(RuleBasedStateMachine):
         self.ordering = ordering
         self.concurrency = given["concurrency"]
         self.batch = given["batch"] or 1
-        self.core = RunnerCore(options(ordering=ordering, prefetch=50, **given), threaded=threaded)
+        self.core = RunnerCore(
+            options(ordering=ordering, prefetch=50, **given),
+            threaded=threaded,
+            skips=lambda it: bool(it.headers),
+        )
         self.now = 0.0
         self.offset = 0
         self.open: list[Record] = []
@@ -127,7 +130,7 @@ class Machine(RuleBasedStateMachine):
     def deliver(self, made: list[tuple[int, bytes | None, int]]) -> None:
         records = []
         for partition, key, chance in made:
-            headers = ((REDRIVE_GROUP, b"other"),) if chance == 0 else ()
+            headers = (("type", b"unknown"),) if chance == 0 else ()
             made_now = record(self.offset, partition=partition, key=key, headers=headers)
             records.append(made_now._replace(attempt=2 if chance == 1 else 1))
             self.offset += 1

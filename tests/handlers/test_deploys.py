@@ -6,13 +6,11 @@ import shlex
 import pytest
 
 from holdfast import GroupDefinition, Retry
-from holdfast.cluster.levels import LATEST
 from holdfast.errors import GroupConflictError
 from tests.support.sim_stage import play
 
 
-@pytest.mark.parametrize("level", [3, LATEST])
-def test_a_change_of_attempts_and_its_rollback_need_no_manual_step(level, caplog):
+def test_a_change_of_attempts_and_its_rollback_need_no_manual_step(caplog):
     async def story(bus, worker):
         def version(attempts, **options):
             return worker("a", retry=Retry(attempts=attempts), dead_letter="dead", **options)
@@ -26,7 +24,7 @@ def test_a_change_of_attempts_and_its_rollback_need_no_manual_step(level, caplog
                 group = await bus.group("g")
                 assert (group.definition.retry.attempts, len(group.members)) == (3, 3)
 
-    play(story, level)
+    play(story)
     assert "bill changed retry.attempts from 3 to 5" in caplog.text
 
 
@@ -36,7 +34,7 @@ def test_the_log_explains_that_zero_attempts_means_unlimited_retries(caplog):
         async with worker("a", ordering="none", retry=Retry(attempts=3), dead_letter="dead"):
             pass
 
-    play(story, LATEST)
+    play(story)
     assert "retry.attempts from 0 (records are retried forever) to 3" in caplog.text
 
 
@@ -63,14 +61,13 @@ def test_an_added_topic_reaches_only_new_workers_and_survives_a_rollback(orderin
 
 
 @pytest.mark.parametrize(
-    ("level", "topics", "options", "option", "command"),
+    ("topics", "options", "option", "command"),
     [
-        (LATEST, "a", {"ordering": "key"}, "ordering", "holdfast group delete g"),
-        (LATEST, "a", {"where": "key == 'k'"}, "where", "update g --where " + shlex.quote("key == 'k'")),
-        (3, ["a", "b"], {}, "topics", "holdfast group update g --topic a --topic b"),
+        ("a", {"ordering": "key"}, "ordering", "holdfast group delete g"),
+        ("a", {"where": "key == 'k'"}, "where", "update g --where " + shlex.quote("key == 'k'")),
     ],
 )
-def test_an_unsafe_change_is_explained_and_logged(level, topics, options, option, command, caplog):
+def test_an_unsafe_change_is_explained_and_logged(topics, options, option, command, caplog):
     async def story(bus, worker):
         before = await bus.create_group("g", GroupDefinition(topics="a"))
         with pytest.raises(
@@ -82,7 +79,7 @@ def test_an_unsafe_change_is_explained_and_logged(level, topics, options, option
         assert f"run() ends with an error: {caught.value}" in caplog.text
         assert (await bus.group("g")).definition == before.definition
 
-    play(story, level)
+    play(story)
 
 
 @pytest.mark.parametrize("defined", [False, True])

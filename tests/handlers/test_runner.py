@@ -807,7 +807,7 @@ async def test_each_record_gets_its_own_transaction(start: Run) -> None:
             record(1, value=b'{"id": 1}'),
             record(2, value=b'{"id": 2}'),
             record(3, value=b"x"),
-            record(4, value=b'{"id": 4}', headers=(("holdfast-redrive-group", b"other"),)),
+            record(4, value=b'{"id": 4}'),
             record(5, value=b'{"id": 5}'),
         ]
     )
@@ -819,7 +819,7 @@ async def test_each_record_gets_its_own_transaction(start: Run) -> None:
     await finish(runner)
     assert ledger.ended == ["1 committed", "2 dropped", "4 committed", "5 committed"]
     assert connection.outcomes == {2: "retry", 3: "reject"}, "a commit settles by itself"
-    assert seen == [(1, "tx of 1"), (2, "tx of 2"), (5, "tx of 5")]
+    assert seen == [(1, "tx of 1"), (2, "tx of 2"), (4, "tx of 4"), (5, "tx of 5")]
 
 
 @pytest.mark.parametrize(
@@ -1008,7 +1008,7 @@ async def test_a_batch_is_one_transaction(start: Run) -> None:
             record(1, value=b'{"id": 1}'),
             record(2, value=b'{"id": 2}'),
             record(3, value=b"x"),
-            record(4, value=b'{"id": 4}', headers=(("holdfast-redrive-group", b"other"),)),
+            record(4, value=b'{"id": 4}'),
         ]
     )
     handler = decorate(pay, batch=4, semantics="exactly_once")
@@ -1019,7 +1019,13 @@ async def test_a_batch_is_one_transaction(start: Run) -> None:
     await finish(runner)
     assert ledger.ended == ["1,2,4 dropped", "1,2 dropped", "1 committed", "2 dropped", "4 committed"]
     assert connection.outcomes == {2: "retry", 3: "reject"}, "a commit settles by itself"
-    assert seen == [([1, 2], "tx of 1,2,4"), ([1, 2], "tx of 1,2"), ([1], "tx of 1"), ([2], "tx of 2")]
+    assert seen == [
+        ([1, 2, 4], "tx of 1,2,4"),
+        ([1, 2], "tx of 1,2"),
+        ([1], "tx of 1"),
+        ([2], "tx of 2"),
+        ([4], "tx of 4"),
+    ]
 
 
 async def test_a_batch_waits_no_longer_than_max_wait(start: Run) -> None:

@@ -188,17 +188,13 @@ async def test_no_writer_undoes_a_change_between_its_read_and_its_write(
     assert await topics_of(client) == ["a", "b", "c"][: 2 + (writer == "worker")]
 
 
-@pytest.mark.parametrize("level", [6, 7])
-async def test_a_write_names_the_revision_that_it_replaces(level):
-    async with empty_cluster(level) as bus:
+async def test_a_write_names_the_revision_that_it_replaces():
+    async with empty_cluster() as bus:
         await fill(bus, "abc")
         first = await bus.put_group("g", GroupDefinition(topics="a"), replaces=0)
         second = await bus.put_group("g", GroupDefinition(topics="b"), replaces=first.revision)
         # The repetition of a write whose answer was lost succeeds.
         assert await bus.put_group("g", GroupDefinition(topics="b"), replaces=first.revision) == second
-        if level == 6:
-            assert (await bus.put_group("g", GroupDefinition(topics="c"), replaces=5)).revision == 0
-            return
         for name, stale in (("g", first.revision), ("g", 0), ("deleted", second.revision)):
             with pytest.raises(GroupConflictError) as caught:
                 await bus.put_group(name, GroupDefinition(topics="c"), replaces=stale)
@@ -255,8 +251,7 @@ async def test_a_command_names_an_unknown_group_and_still_works(client, test, co
         assert ("there is no group" in output) == is_unknown, output
 
 
-@pytest.mark.parametrize("level", [6, 7])
-def test_a_worker_that_loses_the_race_to_create_its_group_adds_its_topic(before_put, level):
+def test_a_worker_that_loses_the_race_to_create_its_group_adds_its_topic(before_put):
     async def story(bus, worker):
         await fill(bus, "cd")
         before_put.append(lambda: bus.create_group("g", GroupDefinition(topics="c")))
@@ -264,7 +259,7 @@ def test_a_worker_that_loses_the_race_to_create_its_group_adds_its_topic(before_
             assert seen == ["old d"]
         assert await topics_of(bus) == ["c", "d"]
 
-    play(story, level)
+    play(story)
 
 
 def test_a_worker_without_the_grant_to_manage_joins_a_group_that_another_has_just_created(before_put, caplog):

@@ -108,7 +108,7 @@ def test_no_command_is_advised_that_the_brokers_would_refuse(caplog):
     assert "holdfast group update" not in warning
 
 
-@pytest.mark.parametrize("origin", ["file", "command", "derived", "level 8"])
+@pytest.mark.parametrize("origin", ["file", "command", "derived"])
 def test_options_of_other_origins_are_silent(caplog, origin):
     async def story(bus, worker):
         if origin == "file":
@@ -119,7 +119,7 @@ def test_options_of_other_origins_are_silent(caplog, origin):
             await change(bus, **{"retry.initial": 7.0})
         await deploy(worker, own if origin == "derived" else {})
 
-    play(story, 8 if origin == "level 8" else 9)
+    play(story)
     assert not said(caplog, "omits")
 
 

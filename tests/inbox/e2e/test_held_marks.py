@@ -13,7 +13,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from holdfast import Breaker, Record, Retry, Transaction, connect, subscriber
 from holdfast import headers as names
 from holdfast.chaos import postgres
-from holdfast.cluster.levels import FIRST, LATEST
+from holdfast.cluster.levels import LATEST
 from holdfast.inbox import PostgresInbox, SqlAlchemyInbox
 from holdfast.operations.checkup import check_up
 from holdfast.testing import TestBus
@@ -68,9 +68,9 @@ async def hold(bus, db, values, held):
             assert inbox.begin(db.frozen, record)
 
 
-def play(db, handler, values, held, level=LATEST):
+def play(db, handler, values, held):
     """Return the effects after ten seconds, and those after the frozen transaction has rolled back."""
-    stage = Stage(level=level, nodes=1)
+    stage = Stage(nodes=1)
     process = stage.program()
 
     async def main():
@@ -93,12 +93,11 @@ def play(db, handler, values, held, level=LATEST):
         stage.front.close()
 
 
-@pytest.mark.parametrize("level", [FIRST, LATEST])
 @pytest.mark.parametrize("batch", [None, 10])
 @pytest.mark.parametrize(
     ("ordering", "later"), [("none", ["b0"]), ("key", ["b0", "b1"]), ("partition", ["b0", "b1", "c0"])]
 )
-def test_only_the_records_behind_a_held_one_wait(db, caplog, level, batch, ordering, later):
+def test_only_the_records_behind_a_held_one_wait(db, caplog, batch, ordering, later):
     async def one(record: Record):
         book(db, record)
 
@@ -107,7 +106,7 @@ def test_only_the_records_behind_a_held_one_wait(db, caplog, level, batch, order
 
     values = ["a0", "b0", "b1", "c0"]
     handler = subscriber("t", ordering=ordering, batch=batch, **ONE_ATTEMPT)(many if batch else one)
-    meanwhile, afterwards = play(db, handler, values, {"b0"}, level)
+    meanwhile, afterwards = play(db, handler, values, {"b0"})
     assert (sorted(meanwhile), afterwards) == ([each for each in values if each not in later], later)
     assert caplog.text.count("is parked, with no attempt charged") == 1
     assert "failed" not in caplog.text

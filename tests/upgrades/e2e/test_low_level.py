@@ -1,4 +1,4 @@
-"""Brokers of the last release at a level below 11, with today's client and commands."""
+"""Brokers of the last release at a level below 11, with today's client, commands and console."""
 
 import asyncio
 import re
@@ -9,6 +9,7 @@ import holdfast
 from holdfast.chaos import released
 from holdfast.chaos.processes import LocalCluster
 from holdfast.errors import HoldfastError
+from tests.support.console import serve
 from tests.support.shell import command_line
 from tests.support.waiting import eventually
 
@@ -34,9 +35,14 @@ async def test_two_of_three_founders_get_no_call_until_the_level_is_raised(tmp_p
             shown = await asyncio.to_thread(run, "cluster", "status", status=1)
             assert "may fail" not in shown.stdout
             doctor = await asyncio.to_thread(run, "doctor", status=1)
-            for text in (shown.stderr, doctor.stdout):
+            async with serve(",".join(cluster.endpoints[:2])) as http:
+                pages = [(await http.get(path)).raise_for_status().text for path in ("/", "/cluster")]
+            assert not any("you can roll back" in page for page in pages)
+            for text in (shown.stderr, doctor.stdout, *pages):
                 assert re.search(r"serves no clients.*n3 is away.*cluster upgrade --without", text, re.DOTALL)
-            assert await bus.digest() is not None
+            waited = await asyncio.to_thread(run, "cluster", "status", "--wait", "--timeout", "1s", status=1)
+            assert "n1 waits for feature level 11" in waited.stderr
+            await bus.transfer_leadership()
 
             await asyncio.to_thread(run, "cluster", "upgrade", "--without", "n3")
             await bus.create_topic("t", partitions=1)
