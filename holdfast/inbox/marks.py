@@ -180,8 +180,7 @@ class Marks:
         if self._redrive_warnings.allows(self._now()):
             text = (
                 "inbox %r skips the redrive of %s, because a call has already committed its work on that "
-                "record. If that call used reject(), raise RejectRecord there instead, which rolls back. To "
-                "handle this record again, publish it as a new record (said up to ten times a minute)"
+                "record. To handle it again, publish it as a new record (said up to ten times a minute)"
             )
             logger.warning(text, self.consumer, format_place(*original_place(record)[:3]))
 

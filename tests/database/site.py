@@ -51,7 +51,7 @@ class Site:
 
     def on(self, work, **options):
         usual = {"retry": holdfast.Retry(attempts=2), "dead_letter": "dead", "once": self.database}
-        self.bus.subscriber("in", group="g", **usual | options)(self.handler(work))
+        self.bus.subscriber("in", **{"group": "g"} | usual | options)(self.handler(work))
 
     def on_batches(self, work, **options):
         """Subscribe a handler that calls ``work(session, records, context)``."""

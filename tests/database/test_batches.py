@@ -85,24 +85,52 @@ async def test_a_rollback_cancels_acks_and_rejections(site, trouble):
 
 
 @in_task_and_thread
-async def test_a_rejection_takes_effect_after_the_commit(site):
-    site.on_batches(lambda db, records, _: (records.pop(1).reject("no"), book(db, records)))
-    assert await play(site) == "b"
-    assert site.rows() == ["a1", "c1", "d1"]
+@pytest.mark.parametrize(("ordering", "repeats"), [("key", ["b"]), ("partition", ["bcd", "b", "d"])])
+async def test_a_batch_rolls_back_and_runs_again_without_its_rejected_records(site, ordering, repeats):
+    calls, bad = [], {b"a", b"c", b"d"}
+
+    def work(db, records, _):
+        calls.append(names(records))
+        book(db, records)
+        for record in records:
+            record.reject() if record.value in bad else record.ack()
+
+    site.on_batches(work, ordering=ordering)
+    async with site.test_bus() as test:
+        await publish(site, test)
+        await test.advance(20)
+        assert (sorted(names(test.records("dead"))), site.rows()) == (["a", "c", "d"], ["b1"])
+        assert calls == ["abcd", *repeats]
+        bad.clear()
+        await site.bus.redrive_dead_letters("dead")
+        await test.advance(20)
+    assert site.rows() == ["a1", "b1", "c1", "d1"]
 
 
 @in_task_and_thread
-@pytest.mark.parametrize("ordering", ["key", "partition"])
-async def test_each_of_several_rejections_makes_a_dead_letter(site, ordering):
-    def work(db, records, _):
-        book(db, records)
-        for record in records:
-            if record.value != b"b":
-                record.reject()
+@pytest.mark.parametrize("write", ["none", "object", "statement"])
+async def test_a_single_call_that_rejects_rolls_back_and_its_redrive_runs(site, write, caplog):
+    calls = []
 
-    site.on_batches(work, ordering=ordering)
-    assert sorted(await play(site)) == ["a", "c", "d"]
-    assert site.rows() == ["a1", "b1", "c1", "d1"]
+    def work(db, record):
+        calls.append(record)
+        db.execute(sa.select(Effect).with_for_update())
+        if write == "object" or len(calls) > 1:
+            db.add(Effect(name=f"call {len(calls)}"))
+        elif write == "statement":
+            db.execute(sa.text("/* debit */ insert into effects (name) values ('half')"))
+        if len(calls) == 1:
+            record.reject("no such account")
+
+    site.on(work, group=(group := f"{site.engine.driver}-{write}"))
+    async with site.test_bus() as test:
+        await test.publish("in", "x")
+        await test.advance(5)
+        assert (len(test.records("dead")), site.rows(), site.marks()) == (1, [], [])
+        await site.bus.redrive_dead_letters("dead")
+        await test.advance(5)
+    assert site.rows() == ["call 2"]
+    assert (f"group {group}: the handler has rejected in[" in caplog.text) == (write != "none")
 
 
 @on_postgres
@@ -248,6 +276,7 @@ async def test_each_record_commits_once_and_in_order_through_random_troubles(sit
         dead = sorted(map(int, names(test.records("dead")).split()))
     rows = [tuple(map(int, row.split())) for row in site.rows("SELECT name FROM effects ORDER BY id")]
     queue_of = keys.__getitem__ if ordering == "key" else lambda _: 0
-    assert sorted((at for at, _ in rows), key=queue_of) == sorted(range(40), key=queue_of)
+    kept = [at for at in range(40) if planned.get(at) != "reject"]
+    assert sorted((at for at, _ in rows), key=queue_of) == sorted(kept, key=queue_of)
     assert {planned.get(at) for at, attempt in rows if attempt > 1} <= {"raise", "nack"}
     assert dead == sorted(at for at, trouble in planned.items() if trouble == "reject")

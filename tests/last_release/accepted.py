@@ -23,4 +23,9 @@ class Accepted(NamedTuple):
     last_calls: tuple[str, ...] = ()
 
 
-ACCEPTED: dict[str, Accepted] = {}
+ACCEPTED: dict[str, Accepted] = {
+    f"tests/tasks/e2e/test_django_projects.py::test_the_project_passes_its_own_tests{variant}": Accepted(
+        "correction", "Its transaction now rolls back, as with `RejectRecord`", "ledger/cases.py"
+    )
+    for variant in ("[postgresql]", "[sqlite]", "_with_django_6[postgresql]", "_with_django_6[sqlite]")
+}

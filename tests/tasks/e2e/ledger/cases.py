@@ -160,7 +160,7 @@ def run_job(test, step):
         ("release", "last call"),
         ("nack ack", "last call"),
         ("ack nack", "first call"),
-        ("reject", "first call"),
+        ("ack reject", "first call"),
     ],
 )
 def test_a_call_rolls_back_if_its_first_outcome_brings_the_record_again(django_bus, mode, outcomes, row):
@@ -171,20 +171,18 @@ def test_a_call_rolls_back_if_its_first_outcome_brings_the_record_again(django_b
     assert run_job(django_bus, step) == [row]
 
 
-@pytest.mark.parametrize(("raises", "row"), [(True, "last call"), (False, "first call")])
-def test_the_redrive_of_a_rejected_record_runs_or_is_skipped_with_a_warning(django_bus, caplog, raises, row):
+@pytest.mark.parametrize("raises", [True, False])
+def test_a_rejection_rolls_back_so_that_the_redrive_runs(django_bus, caplog, raises):
     def step(context):
         if raises:
             raise RejectRecord("no such account")
         context.record.reject("no such account")
 
-    run_job(django_bus, step)
+    assert run_job(django_bus, step) == []
     bus.redrive_dead_letters("dead")
     django_bus.settle()
-    assert entries() == [row]
-    assert len(re.findall(r"skips the redrive of jobs\[\d\]@0.*raise RejectRecord", caplog.text)) == (
-        not raises
-    )
+    assert entries() == ["last call"]
+    assert len(re.findall(r"has rejected jobs\[\d\]@0, so the writes", caplog.text)) == (not raises)
 
 
 @pytest.mark.parametrize("flag", ["given_up", "lost"])
@@ -481,14 +479,14 @@ def test_a_batch_commits_as_a_whole_and_gets_only_new_records(django_bus, mode, 
     bus.publish_many("lines", ["a", "reject", trouble, "b"])
     django_bus.advance(20)
     assert batches[0] == ["a", "reject", trouble, "b"]
-    assert entries() == ["a in attempt 1", "reject in attempt 1", ANY, "b in attempt 1"]
+    assert entries() == ["a in attempt 1", ANY, "b in attempt 1"]
     assert values(django_bus, "dead") == ["reject"]
 
     batches.clear()
     Inbox.objects.filter(consumer="sum", off__in=[0, 3]).delete()
     bus.seek_group("sum", to="earliest")
     django_bus.advance(20)
-    assert batches == [["a", "b"]]
+    assert batches == [["a", "reject", "b"], ["a"], ["b"]], "a rejected record has no mark"
 
 
 def test_handlers_that_cannot_work_are_refused():
@@ -497,7 +495,7 @@ def test_handlers_that_cannot_work_are_refused():
     with pytest.raises(ImproperlyConfigured, match="without async"):
         subscriber("notes", group="other")(handle)
     with pytest.raises(ImproperlyConfigured, match="at_most_once"):
-        subscriber("notes", group="other", once=True, batch=5, semantics="at_most_once")(lambda records: None)
+        subscriber("notes", group="other", once=True, semantics="at_most_once")(lambda record: None)
 
 
 def test_the_worker_refuses_a_backend_with_another_client():
