@@ -79,3 +79,9 @@ def test_clients_repeat_the_keys_of_old_data_after_the_upgrade(level):
     stored = [each for each in run.history.events if isinstance(each, Keyed) and each.outcome is Outcome.OK]
     old = {each.idempotency_key for each in stored if each.ended < upgraded}
     assert old & {each.idempotency_key for each in stored if each.duplicate and each.started > upgraded}
+
+
+@pytest.mark.parametrize(("level", "is_served"), [(FIRST, False), (FIRST + 1, True)])
+def test_an_old_level_rises_without_a_dead_broker_unless_it_is_the_first(level, is_served):
+    run = finished(Fault(0.5, "die", "n1", "n1", 0.1, 0.5), level=level, spares=0)
+    assert bool(acknowledged(run, BEGIN, *times(run, "operator", "n1 is repaired"))) == is_served
