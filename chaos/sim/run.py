@@ -63,7 +63,7 @@ from holdfast.chaos.sim.timeline import Timeline
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.scrub import Scrub
-from holdfast.cluster.state.machine import StateMachine
+from holdfast.cluster.state.machine import ApplyError, StateMachine
 from holdfast.common.feature_levels import LOWEST_SERVED
 from holdfast.errors import HoldfastError, RemovedError
 
@@ -631,7 +631,7 @@ def run(plan: Plan, sabotage: Sabotage = NONE) -> Outcome:
                     began.violations += differing_hashes(began.cluster)
             except (Divergence, Spinning) as error:
                 began.abort("simulation-diverged", str(error))
-            except HoldfastError as error:
+            except (HoldfastError, ApplyError) as error:
                 began.abort("unhandled-error", repr(error))
         return Outcome(
             plan.seed,

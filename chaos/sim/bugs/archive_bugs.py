@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 from contextlib import AbstractContextManager
 
+import msgspec
+
 from holdfast.chaos.sim.bugs.planting import Planted, replaced
 from holdfast.cluster.archive import ownership
 from holdfast.cluster.state import archive_ops
-from holdfast.rpc.features.archive.bucket import MemoryBucket
 from holdfast.rpc.features.archive.cleaning import Cleaner
 from holdfast.rpc.features.archive.engine import Archive
 from holdfast.rpc.features.archive.jobs import ArchiveCleaning
+from holdfast.storage.archive import SALT_BYTES, ObjectRow
 
 
 def _evicts_before_upload() -> AbstractContextManager[None]:
@@ -36,18 +38,17 @@ def _sweeps_unknown() -> AbstractContextManager[None]:
     return replaced(ArchiveCleaning, "work", work)
 
 
-async def _overwrite(self: MemoryBucket, name: str, data: bytes) -> bool:
-    await self.write(name, data)
-    return True
+def _upload_overwrites() -> AbstractContextManager[None]:
+    """Name every object with the same salt, so that twins choose the same names."""
+    stock = vars(ObjectRow)["name"].fget
+    return replaced(
+        ObjectRow, "name", property(lambda row: stock(msgspec.structs.replace(row, salt=bytes(SALT_BYTES))))
+    )
 
 
 PLANTED = (
     Planted("sweeps_unknown", "the leader deletes the objects that its log does not know", _sweeps_unknown),
-    Planted(
-        "upload_overwrites",
-        "an upload replaces the object of a twin",
-        lambda: replaced(MemoryBucket, "create", _overwrite),
-    ),
+    Planted("upload_overwrites", "an upload replaces the object of a twin", _upload_overwrites),
     Planted(
         "twin_unnoticed",
         "a cluster deletes objects in spite of a twin's traces",
@@ -57,9 +58,7 @@ PLANTED = (
     Planted(
         "upload_not_read_back",
         "the store's answer to an upload is believed",
-        lambda: replaced(
-            Archive, "write_checked", lambda self, name, data, **_: self.bucket().write(name, data)
-        ),
+        lambda: replaced(Archive, "write_checked", lambda self, name, data: self.bucket().write(name, data)),
     ),
     Planted(
         "upload_races_erase",

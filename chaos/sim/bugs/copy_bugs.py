@@ -11,7 +11,7 @@ from holdfast.cluster.raft.membership.newcomers import Newcomers
 PLANTED = (
     Planted(
         "copy_displaces",
-        "the process that has started more often gets a broker's place, as in release 0.6",
+        "the process that has started more often gets a broker's place",
         partial(replaced, Newcomers, "refusal", lambda *_: None),
     ),
     Planted(

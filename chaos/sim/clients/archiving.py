@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from holdfast.chaos import compacted_topic
 from holdfast.chaos.sim.clients.actor import Actor
@@ -89,11 +89,11 @@ class ArchiveWatch:
             needed -= self._shared
         after = dict(before)
         self._twin.front.hasten_archive()
-        self._twin.start(after)
-        self._twin.cluster.run_for(_TWIN_S)
-        self._twin.delete_topics()
-        self._twin.cluster.run_for(_TWIN_S)
-        self._twin.front.close()
+        with closing(self._twin.front):
+            self._twin.start(after)
+            self._twin.cluster.run_for(_TWIN_S)
+            self._twin.delete_topics()
+            self._twin.cluster.run_for(_TWIN_S)
         for name in sorted(needed):
             if after.get(name) != before.get(name):
                 self._violate("archive-unreadable", f"a twin has deleted or replaced {name}")

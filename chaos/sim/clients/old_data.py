@@ -30,7 +30,7 @@ class _Proposal(Asked):
     applied: Callable[[log_pb2.OpResult], None]
 
     def ended(self, done: Completed) -> None:
-        if done.result is not None:
+        if done.result is not None and not done.result.HasField("error"):
             self.applied(done.result)
 
 
