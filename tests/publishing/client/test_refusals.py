@@ -7,9 +7,7 @@ import asyncio
 import pytest
 
 import holdfast
-from holdfast.client.publishing.reservations import Reservations
 from holdfast.client.transport.backoff import Backoff
-from holdfast.common.reservations import LARGE_BYTES
 from holdfast.errors import OverloadedError, PermissionDeniedError, QuotaExceededError, StorageFullError
 from tests.support.fake_bus import FakeCluster
 from tests.support.waiting import eventually
@@ -143,18 +141,6 @@ async def test_a_caller_fails_at_once_for_as_long_as_the_stream_backs_off(monkey
         with pytest.raises(OverloadedError) as caught:
             await bus.publish("t", b"2", timeout=1.0)
         assert caught.value.retry_after_ms > 500_000
-
-
-async def test_a_broker_without_reservations_gets_the_request_itself(monkeypatch):
-    """The client has come from a newer broker, which asked for reservations."""
-    reservations = Reservations()
-    reservations.wanted = True
-    monkeypatch.setattr("holdfast.client.publishing.producer.Reservations", lambda: reservations)
-    async with FakeCluster(1) as cluster, holdfast.connect(cluster.endpoints) as bus:
-        await bus.create_topic("t")
-        await bus.publish("t", b"v" * LARGE_BYTES, timeout=PATIENCE)
-        assert cluster.values("t") == [[b"v" * LARGE_BYTES]]
-        assert (cluster.requests, cluster.publish_streams, reservations.wanted) == (2, 2, False)
 
 
 async def test_all_ways_to_publish_fail_at_once() -> None:

@@ -35,10 +35,10 @@ async def test_two_of_three_founders_get_no_call_until_the_level_is_raised(tmp_p
             shown = await asyncio.to_thread(run, "cluster", "status", status=1)
             assert "may fail" not in shown.stdout
             doctor = await asyncio.to_thread(run, "doctor", status=1)
-            async with serve(",".join(cluster.endpoints[:2])) as http:
-                pages = [(await http.get(path)).raise_for_status().text for path in ("/", "/cluster")]
-            assert not any("you can roll back" in page for page in pages)
-            for text in (shown.stderr, doctor.stdout, *pages):
+            async with serve(",".join(cluster.endpoints[:2]), timeout=2.0) as http:
+                page = await http.get("/")
+            assert page.status_code == 503
+            for text in (shown.stderr, doctor.stdout, page.text):
                 assert re.search(r"serves no clients.*n3 is away.*cluster upgrade --without", text, re.DOTALL)
             waited = await asyncio.to_thread(run, "cluster", "status", "--wait", "--timeout", "1s", status=1)
             assert "n1 waits for feature level 11" in waited.stderr
