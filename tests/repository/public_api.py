@@ -1,23 +1,16 @@
 """Prints the exported names of the importable Holdfast as JSON, each with its parameters.
 
-A test runs this file against each release, so it may use nothing that a release lacks.
+A test also runs this file against the last release.
 """
 
 import importlib
 import inspect
 import json
-from pathlib import Path
 
-import holdfast
+import holdfast.headers
 
 PACKAGES = "backup conditions inbox outbox testing integrations.arrow integrations.celery integrations.django"
 MODULES = ["holdfast", "holdfast.integrations.webhooks", *(f"holdfast.{name}" for name in PACKAGES.split())]
-
-
-def exists(module):
-    # Imports are no proof, because an editable install supplies what the tree of a release lacks.
-    path = Path(holdfast.__file__).parents[1].joinpath(*module.split("."))
-    return path.is_dir() or path.with_suffix(".py").exists()
 
 
 def parameters(thing):
@@ -30,17 +23,16 @@ def parameters(thing):
 
 
 def exported():
-    for module in map(importlib.import_module, filter(exists, MODULES)):
+    for module in map(importlib.import_module, MODULES):
         for name in getattr(module, "__all__", ()):
             thing = getattr(module, name)
             yield f"{module.__name__}.{name}", parameters(thing)
             for member in dir(thing) if isinstance(thing, type) else ():
                 if not member.startswith("_"):
                     yield f"{module.__name__}.{name}.{member}", parameters(getattr(thing, member, None))
-    if exists("holdfast.headers"):
-        for name in dir(importlib.import_module("holdfast.headers")):
-            if name.isupper() and not name.startswith("_"):
-                yield f"holdfast.headers.{name}", None
+    for name in dir(holdfast.headers):
+        if name.isupper() and not name.startswith("_"):
+            yield f"holdfast.headers.{name}", None
 
 
 if __name__ == "__main__":
