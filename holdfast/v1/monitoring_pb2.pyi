@@ -23,18 +23,20 @@ class OutboxReport(_message.Message):
     def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., time_us: _Optional[int] = ..., age_seconds: _Optional[float] = ..., database: _Optional[str] = ...) -> None: ...
 
 class ReportOutboxRequest(_message.Message):
-    __slots__ = ("table", "topic", "rows", "age_seconds", "database")
+    __slots__ = ("table", "topic", "rows", "age_seconds", "database", "lines")
     TABLE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     DATABASE_FIELD_NUMBER: _ClassVar[int]
+    LINES_FIELD_NUMBER: _ClassVar[int]
     table: str
     topic: str
     rows: int
     age_seconds: float
     database: str
-    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., age_seconds: _Optional[float] = ..., database: _Optional[str] = ...) -> None: ...
+    lines: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, table: _Optional[str] = ..., topic: _Optional[str] = ..., rows: _Optional[int] = ..., age_seconds: _Optional[float] = ..., database: _Optional[str] = ..., lines: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ReportOutboxResponse(_message.Message):
     __slots__ = ()

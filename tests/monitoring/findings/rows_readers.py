@@ -361,6 +361,15 @@ async def an_outbox_with_a_refused_row(scene):
     await bus.report_outbox("outbox", "orders", 0)
 
 
+@row("no_transaction")
+async def an_event_outside_of_a_transaction(scene):
+    bus = await scene.begin()
+    scene.patch.setattr("holdfast.rpc.services.monitoring.outbox_reports._LINE_SECONDS", 200)
+    await bus.report_outbox("outbox", "", 0, lines=["shop/views.py:12"])
+    assert (yield).title.startswith("shop/views.py:12 has published")
+    scene.skip(200)
+
+
 @row("relay_missing", "RelayMissing")
 async def a_relay_that_has_stopped(scene):
     bus = await scene.begin()

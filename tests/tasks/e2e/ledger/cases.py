@@ -1,16 +1,21 @@
 """Holds the project's own tests, which ``test_django_projects.py`` runs with pytest-django."""
 
 import re
+import sys
 from datetime import timedelta
 from unittest.mock import ANY, Mock, patch
 
 import pytest
+from asgiref.sync import async_to_sync
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command, load_command_class
 from django.db import IntegrityError, connection, transaction
 from django.db.migrations.recorder import MigrationRecorder
+from django.http import HttpResponse
 from django.test import TestCase
+from django.test.utils import _TestState
+from django.urls import path
 from django.utils import timezone
 from opentelemetry import trace
 
@@ -22,6 +27,7 @@ from holdfast.integrations.django import bus, project, publish, publish_many, re
 from holdfast.integrations.django.framework import task_backends
 from holdfast.integrations.django.relay import ProjectRelay
 from holdfast.integrations.django.tables.models import Inbox, Outbox
+from holdfast.operations.readings import of_readings
 from holdfast.outbox import DatabaseError, PostgresOutbox, SqliteOutbox, pace
 from holdfast.testing.django import HoldfastMixin, project_test_bus
 
@@ -33,6 +39,17 @@ with_and_without_commits = pytest.mark.parametrize(
     "mode", ["savepoints", pytest.param("commits", marks=pytest.mark.django_db(transaction=True))]
 )
 LARGE = "x" * (1 << 20) + "x"
+
+
+@pytest.fixture
+def production(monkeypatch):
+    """Hide that this process runs tests."""
+    monkeypatch.delattr(_TestState, "saved_data")
+
+
+def commit(topic, value):
+    with transaction.atomic():
+        publish(topic, value)
 
 
 def entries():
@@ -53,9 +70,8 @@ def test_an_event_is_stored_if_and_only_if_its_transaction_commits(django_bus, m
         with transaction.atomic():
             publish("booked", "savepoint")
             transaction.set_rollback(True)
-    publish("booked", "no transaction")
     django_bus.settle()
-    assert values(django_bus, "booked") == ["100% :committed", "no transaction"]
+    assert values(django_bus, "booked") == ["100% :committed"]
     first = django_bus.records("booked")[0]
     assert (first.key, dict(first.headers)) == (b"k", {"customer": b"ada"})
     assert not Outbox.objects.exists()
@@ -79,7 +95,7 @@ def test_many_events_are_stored_in_order_or_not_at_all(django_bus, mode):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_many_events_outside_of_a_transaction_commit_together(caplog):
+def test_in_production_many_events_outside_of_a_transaction_commit_together(production):
     with (
         patch("holdfast.outbox.new_rows._STATEMENT_ROWS", 1),
         patch("holdfast.outbox.new_rows._token", side_effect=[b"valid", None]),
@@ -88,11 +104,87 @@ def test_many_events_outside_of_a_transaction_commit_together(caplog):
         publish_many("booked", ["a", "b"])
     publish_many("booked", ["c", "d"])
     assert [bytes(row.body) for row in Outbox.objects.order_by("id")] == [b"c", b"d"]
-    assert re.search(r"cases.py:\d+ publishes to 'booked' outside of a transaction", caplog.text)
+
+
+def test_in_production_an_event_outside_of_a_transaction_is_stored_and_its_line_is_reported(
+    transactional_db, django_bus, production
+):
+    line = sys._getframe().f_lineno
+    with trace.use_span(trace.NonRecordingSpan(trace.SpanContext(7, 9, is_remote=False))):
+        publish("booked", "one", "k", headers={"customer": "ada"})
+    publish_many("booked", ["many"], ["k"])
+    with transaction.atomic():
+        publish("booked", "safe", "k")
+    django_bus.advance(61)
+    one, many, _ = django_bus.records("booked")
+    assert (sorted(dict(one.headers)), dict(many.headers)) == (["customer", "traceparent"], {})
+    titles = [each.title.partition(" has published")[0] for each in of_readings(bus.activity())]
+    assert titles == [f"{__file__}:{line + 2}", f"{__file__}:{line + 3}"]
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_commit_wakes_the_relay_of_this_process():
+@pytest.mark.parametrize("where", ["tests", "DEBUG"])
+def test_a_publish_outside_of_a_transaction_is_refused_during_development(request, settings, where):
+    if where == "DEBUG":
+        request.getfixturevalue("production")
+        settings.DEBUG = True
+    for call in (publish, publish_many):
+        with pytest.raises(DatabaseError, match=r"'booked'.*transaction.atomic\(\)"):
+            call("booked", ["text"])
+    assert not Outbox.objects.exists()
+
+
+@pytest.mark.parametrize("kind", ["client", "async_client"])
+def test_the_tests_transaction_does_not_count_for_a_view(db, request, settings, kind):
+    def view(_):
+        publish("booked", "text")
+        return HttpResponse()
+
+    class Routes:
+        urlpatterns = (path("bare", view), path("atomic", transaction.atomic(view)))
+
+    settings.ROOT_URLCONF = Routes
+    client = request.getfixturevalue(kind)
+
+    async def get_async(url):
+        return await client.get(url)
+
+    get = client.get if kind == "client" else async_to_sync(get_async)
+    with pytest.raises(DatabaseError, match="outside of a transaction"):
+        get("/bare")
+    get("/atomic")
+    with patch.dict(connection.settings_dict, ATOMIC_REQUESTS=True):
+        get("/bare")
+    publish("booked", "the test itself")
+    assert Outbox.objects.count() == 3
+
+
+@pytest.mark.parametrize("place", ["call", "callback", "atomic"])
+def test_the_tests_transaction_does_not_count_for_a_handler(django_bus, place):
+    refusals = []
+
+    def announce():
+        try:
+            publish("booked", place)
+        except DatabaseError as error:
+            refusals.append(error)
+
+    @django_bus.subscriber("booked", group="echo")
+    def echo(text: str):
+        if text == "start" and place == "callback":
+            transaction.on_commit(announce)
+        elif text == "start":
+            (transaction.atomic(announce) if place == "atomic" else announce)()
+
+    publish("booked", "start")
+    django_bus.settle()
+    publish("booked", "the test itself")
+    django_bus.settle()
+    assert (len(refusals), place in values(django_bus, "booked")) == (place != "atomic", place == "atomic")
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_commit_wakes_the_relay_of_this_process(production):
     relay = Mock()
     woken = relay.loop.call_soon_threadsafe
     with patch.dict(pace._listening, {relay: ProjectRelay()._location(connection)}):
@@ -125,7 +217,7 @@ def test_a_transaction_in_another_database_is_refused():
 
 @with_and_without_commits
 def test_effects_happen_once_after_a_failure_and_after_a_seek(django_bus, mode):
-    publish("payments", "fails once")
+    commit("payments", "fails once")
     django_bus.advance(5)
     bus.seek_group("book", None, "earliest")
     django_bus.advance(5)
@@ -137,7 +229,7 @@ def test_effects_happen_once_after_a_failure_and_after_a_seek(django_bus, mode):
 @with_and_without_commits
 @pytest.mark.parametrize("text", ["hides an error", "returns a generator"])
 def test_a_call_that_returns_without_its_effects_does_not_acknowledge_the_record(django_bus, mode, text):
-    publish("payments", text)
+    commit("payments", text)
     django_bus.advance(5)
     assert (len(django_bus.dead_letters("dead")), entries()) == (1, [])
 
@@ -145,7 +237,7 @@ def test_a_call_that_returns_without_its_effects_does_not_acknowledge_the_record
 def run_job(test, step):
     """Let the handler ``job`` take a step in its first call, and return the rows that remain."""
     steps[:] = [step]
-    publish("jobs", "job")
+    commit("jobs", "job")
     test.advance(5)
     assert not steps
     return entries()
@@ -233,7 +325,7 @@ def test_the_inbox_prunes_old_marks_only(django_bus):
 
 @with_and_without_commits
 def test_a_plain_handler_keeps_its_writes_and_callbacks_when_it_fails(django_bus, mode):
-    publish("notes", "fails")
+    commit("notes", "fails")
     django_bus.settle()
     assert entries() == ["fails", "after the commit"]
 

@@ -115,10 +115,12 @@ def test_a_mark_loads_from_a_dump_of_either_database(db, tmp_path, at):
 
 
 @pytest.mark.parametrize("at", [1_700_000_000.25, "1700000000.25", "2023-11-14T22:13:20.250Z"])
-def test_a_mark_keeps_its_fraction_and_is_dumped_as_a_date(db, at):
+def test_a_mark_keeps_its_fraction_through_a_dump(db, at):
     Inbox.objects.create(consumer="book", topic="payments", part=0, off=1, append_us=2, at=at)
-    (dumped,) = json.loads(serializers.serialize("json", Inbox.objects.all()))
-    assert datetime.fromisoformat(dumped["fields"]["at"]).timestamp() == 1_700_000_000.25
+    (loaded,) = serializers.deserialize("json", serializers.serialize("json", Inbox.objects.all()))
+    loaded.save()
+    at = Inbox.objects.get().at
+    assert (at if connection.vendor == "sqlite" else at.timestamp()) == 1_700_000_000.25
 
 
 def test_the_error_of_a_foreign_module_names_the_key_that_leaves_it_out(settings, tmp_path, monkeypatch):
@@ -300,7 +302,7 @@ def test_call_command_leaves_the_signal_handlers_to_its_caller():
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_signal_commits_with_its_row_and_warns_once_without_a_transaction(django_bus, caplog, request):
+def test_a_signal_commits_with_its_row_and_is_refused_without_a_transaction(django_bus, request):
     names = {"receiver": receiver, "post_save": post_save, "publish": publish, "transaction": transaction}
     signals = recipe("signal", Invoice=Invoice, **names)
     request.addfinalizer(lambda: post_save.disconnect(signals.announce, sender=Invoice))
@@ -309,13 +311,9 @@ def test_a_signal_commits_with_its_row_and_warns_once_without_a_transaction(djan
     signals.bill("ada@example.org")
     reminder.remind.enqueue(1)
     assert (Invoice.objects.count(), Outbox.objects.count()) == (1, 2)
-    assert "outside of a transaction" not in caplog.text
-    for _ in range(2):
+    with pytest.raises(DatabaseError, match="publish-from-a-signal"):
         Invoice.objects.create(email="bare@example.org")
-        publish("invoices", 1)
-    sites = re.findall(r"(\S+):\d+ publishes to 'invoices' outside of a transaction", caplog.text)
-    assert sites == ["<string>", __file__]
-    assert Outbox.objects.all().delete()[0] == 6
+    assert Outbox.objects.all().delete()[0] == 2
 
 
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="SQLite has no pool")

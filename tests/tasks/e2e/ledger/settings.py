@@ -4,6 +4,7 @@ import os
 from pathlib import Path
 
 INSTALLED_APPS = ["ledger", "holdfast.integrations.django", "holdfast.integrations.django.tables"]
+SECRET_KEY = "only for tests"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 DATABASES = {
     "default": {"ENGINE": "django.db.backends.sqlite3", "NAME": os.environ.get("SQLITE_FILE", ":memory:")},
