@@ -196,14 +196,14 @@ async def test_a_broker_remembers_a_limited_number_of_relays_for_a_day(client, t
         assert (await client.activity()).relays == ()
 
 
-async def test_a_broker_keeps_the_latest_lines_that_publish_outside_of_a_transaction():
-    async with TestBus() as test:
+async def test_a_broker_keeps_the_latest_lines_that_publish_outside_of_a_transaction(client, test):
+    async with client:
         lines = [f"views.py:{number}" for number in range(101)]
         with pytest.raises(InvalidArgumentError, match="at most 100 lines"):
-            await test.client.report_outbox("outbox", "", 0, lines=lines)
+            await client.report_outbox("outbox", "", 0, lines=lines)
         for some in (lines[:100], lines[100:]):
-            await test.client.report_outbox("outbox", "", 0, lines=some)
-        readings = (await test.client.activity()).readings
+            await client.report_outbox("outbox", "", 0, lines=some)
+        readings = (await client.activity()).readings
         assert [line for _, name, line, _ in readings if name == "no_transaction"] == lines[1:]
         await test.advance("25h")
-        assert "no_transaction" not in str((await test.client.activity()).readings)
+        assert "no_transaction" not in str((await client.activity()).readings)
