@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from holdfast.v1 import bus_pb2 as holdfast_dot_v1_dot_bus__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1aholdfast/v1/erasures.proto\x12\x0bholdfast.v1\x1a\x15holdfast/v1/bus.proto\"q\n\x0c\x45raseRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x10\n\x08patterns\x18\x02 \x03(\t\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x10\n\x08\x65rase_id\x18\x04 \x01(\x0c\x12\x0f\n\x07wait_ms\x18\x05 \x01(\r\x12\x0e\n\x06resume\x18\x06 \x01(\x0c\"\xe0\x03\n\rEraseResponse\x12\x10\n\x08\x65rase_id\x18\x01 \x01(\x0c\x12\x10\n\x08\x66inished\x18\x02 \x01(\x08\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\x0f\n\x07\x64\x65layed\x18\x04 \x01(\x04\x12\x10\n\x08searched\x18\x05 \x01(\x04\x12\r\n\x05total\x18\x06 \x01(\x04\x12\x0e\n\x06topics\x18\x07 \x03(\t\x12\x14\n\x0cother_topics\x18\x08 \x03(\t\x12\x1b\n\x13unconfirmed_brokers\x18\t \x03(\t\x12\x15\n\rhidden_topics\x18\n \x01(\r\x12\x0e\n\x06resume\x18\x0b \x01(\x0c\x12\x0f\n\x07problem\x18\x0c \x01(\t\x12\x16\n\x0epurged_objects\x18\r \x01(\x04\x12\x10\n\x08warnings\x18\x0e \x03(\t\x12H\n\x10records_by_topic\x18\x0f \x03(\x0b\x32..holdfast.v1.EraseResponse.RecordsByTopicEntry\x12\x13\n\x0blate_copies\x18\x10 \x01(\x04\x12\x16\n\x0eholding_groups\x18\x11 \x03(\t\x12\x15\n\rhidden_groups\x18\x12 \x01(\r\x1a\x35\n\x13RecordsByTopicEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\x97\x01\n\x07\x45rasure\x12\x10\n\x08\x65rase_id\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x10\n\x08patterns\x18\x03 \x03(\t\x12\x12\n\nkey_hashes\x18\x04 \x03(\x0c\x12+\n\nwithdrawal\x18\x05 \x01(\x0b\x32\x17.holdfast.v1.Withdrawal\x12\x17\n\x0fwithdrawal_hash\x18\x06 \x01(\x0c\"B\n\x19GetWithdrawalScopeRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x16\n\x0e\x65\x61rlier_topics\x18\x02 \x03(\t\"\xd2\x01\n\x0fWithdrawalScope\x12\x1d\n\x03\x63ut\x18\x01 \x01(\x0b\x32\x10.holdfast.v1.Cut\x12)\n\x06topics\x18\x02 \x03(\x0b\x32\x19.holdfast.v1.CoveredTopic\x12*\n\x07skipped\x18\x03 \x03(\x0b\x32\x19.holdfast.v1.SkippedTopic\x12\x15\n\rhidden_topics\x18\x04 \x01(\r\x12\x32\n\x0e\x65\x61rlier_copies\x18\x05 \x01(\x0b\x32\x1a.holdfast.v1.EarlierCopies\"6\n\rEarlierCopies\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x15\n\rhidden_topics\x18\x02 \x01(\r\"\xe6\x01\n\x0c\x43overedTopic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\r\x12\x15\n\rcreated_at_us\x18\x03 \x01(\x03\x12\x0f\n\x07sources\x18\x04 \x03(\t\x12\x18\n\x10has_dead_letters\x18\x05 \x01(\x08\x12\x44\n\x0e\x66oreign_routes\x18\x06 \x03(\x0b\x32,.holdfast.v1.CoveredTopic.ForeignRoutesEntry\x1a\x34\n\x12\x46oreignRoutesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\",\n\x0cSkippedTopic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\"a\n\x0fWithdrawRequest\x12+\n\nwithdrawal\x18\x01 \x01(\x0b\x32\x17.holdfast.v1.Withdrawal\x12\x10\n\x08\x65rase_id\x18\x02 \x01(\x0c\x12\x0f\n\x07wait_ms\x18\x03 \x01(\r\"\x80\x01\n\nWithdrawal\x12\x1d\n\x03\x63ut\x18\x01 \x01(\x0b\x32\x10.holdfast.v1.Cut\x12+\n\x06topics\x18\x02 \x03(\x0b\x32\x1b.holdfast.v1.WithdrawnTopic\x12\x13\n\x0bwindow_from\x18\x03 \x01(\t\x12\x11\n\twindow_to\x18\x04 \x01(\t\"T\n\x0eWithdrawnTopic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\r\x12(\n\x06\x62locks\x18\x03 \x03(\x0b\x32\x18.holdfast.v1.OffsetBlock\"D\n\x0bOffsetBlock\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x14\n\x0c\x66irst_offset\x18\x02 \x01(\x03\x12\x0c\n\x04\x62its\x18\x03 \x01(\x0c\x32\xb3\x02\n\x08\x45rasures\x12>\n\x05\x45rase\x12\x19.holdfast.v1.EraseRequest\x1a\x1a.holdfast.v1.EraseResponse\x12\x45\n\x0cPreviewErase\x12\x19.holdfast.v1.EraseRequest\x1a\x1a.holdfast.v1.EraseResponse\x12Z\n\x12GetWithdrawalScope\x12&.holdfast.v1.GetWithdrawalScopeRequest\x1a\x1c.holdfast.v1.WithdrawalScope\x12\x44\n\x08Withdraw\x12\x1c.holdfast.v1.WithdrawRequest\x1a\x1a.holdfast.v1.EraseResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1aholdfast/v1/erasures.proto\x12\x0bholdfast.v1\x1a\x15holdfast/v1/bus.proto\"\x98\x01\n\x0c\x45raseRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x10\n\x08patterns\x18\x02 \x03(\t\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x10\n\x08\x65rase_id\x18\x04 \x01(\x0c\x12\x0f\n\x07wait_ms\x18\x05 \x01(\r\x12\x0e\n\x06resume\x18\x06 \x01(\x0c\x12%\n\x04kept\x18\x07 \x01(\x0b\x32\x17.holdfast.v1.KeptCopies\"\x1c\n\nKeptCopies\x12\x0e\n\x06topics\x18\x01 \x03(\t\"C\n\nLeftCopies\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x15\n\rhidden_topics\x18\x02 \x01(\r\x12\x0e\n\x06\x61\x64vice\x18\x03 \x01(\t\"\x87\x04\n\rEraseResponse\x12\x10\n\x08\x65rase_id\x18\x01 \x01(\x0c\x12\x10\n\x08\x66inished\x18\x02 \x01(\x08\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\x0f\n\x07\x64\x65layed\x18\x04 \x01(\x04\x12\x10\n\x08searched\x18\x05 \x01(\x04\x12\r\n\x05total\x18\x06 \x01(\x04\x12\x0e\n\x06topics\x18\x07 \x03(\t\x12\x14\n\x0cother_topics\x18\x08 \x03(\t\x12\x1b\n\x13unconfirmed_brokers\x18\t \x03(\t\x12\x15\n\rhidden_topics\x18\n \x01(\r\x12\x0e\n\x06resume\x18\x0b \x01(\x0c\x12\x0f\n\x07problem\x18\x0c \x01(\t\x12\x16\n\x0epurged_objects\x18\r \x01(\x04\x12\x10\n\x08warnings\x18\x0e \x03(\t\x12H\n\x10records_by_topic\x18\x0f \x03(\x0b\x32..holdfast.v1.EraseResponse.RecordsByTopicEntry\x12\x13\n\x0blate_copies\x18\x10 \x01(\x04\x12\x16\n\x0eholding_groups\x18\x11 \x03(\t\x12\x15\n\rhidden_groups\x18\x12 \x01(\r\x12%\n\x04left\x18\x13 \x01(\x0b\x32\x17.holdfast.v1.LeftCopies\x1a\x35\n\x13RecordsByTopicEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\xae\x01\n\x07\x45rasure\x12\x10\n\x08\x65rase_id\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x10\n\x08patterns\x18\x03 \x03(\t\x12\x12\n\nkey_hashes\x18\x04 \x03(\x0c\x12+\n\nwithdrawal\x18\x05 \x01(\x0b\x32\x17.holdfast.v1.Withdrawal\x12\x17\n\x0fwithdrawal_hash\x18\x06 \x01(\x0c\x12\x15\n\rletter_topics\x18\x07 \x03(\t\"B\n\x19GetWithdrawalScopeRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x16\n\x0e\x65\x61rlier_topics\x18\x02 \x03(\t\"\xd2\x01\n\x0fWithdrawalScope\x12\x1d\n\x03\x63ut\x18\x01 \x01(\x0b\x32\x10.holdfast.v1.Cut\x12)\n\x06topics\x18\x02 \x03(\x0b\x32\x19.holdfast.v1.CoveredTopic\x12*\n\x07skipped\x18\x03 \x03(\x0b\x32\x19.holdfast.v1.SkippedTopic\x12\x15\n\rhidden_topics\x18\x04 \x01(\r\x12\x32\n\x0e\x65\x61rlier_copies\x18\x05 \x01(\x0b\x32\x1a.holdfast.v1.EarlierCopies\"6\n\rEarlierCopies\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x15\n\rhidden_topics\x18\x02 \x01(\r\"\xe6\x01\n\x0c\x43overedTopic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\r\x12\x15\n\rcreated_at_us\x18\x03 \x01(\x03\x12\x0f\n\x07sources\x18\x04 \x03(\t\x12\x18\n\x10has_dead_letters\x18\x05 \x01(\x08\x12\x44\n\x0e\x66oreign_routes\x18\x06 \x03(\x0b\x32,.holdfast.v1.CoveredTopic.ForeignRoutesEntry\x1a\x34\n\x12\x46oreignRoutesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\",\n\x0cSkippedTopic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\"a\n\x0fWithdrawRequest\x12+\n\nwithdrawal\x18\x01 \x01(\x0b\x32\x17.holdfast.v1.Withdrawal\x12\x10\n\x08\x65rase_id\x18\x02 \x01(\x0c\x12\x0f\n\x07wait_ms\x18\x03 \x01(\r\"\x80\x01\n\nWithdrawal\x12\x1d\n\x03\x63ut\x18\x01 \x01(\x0b\x32\x10.holdfast.v1.Cut\x12+\n\x06topics\x18\x02 \x03(\x0b\x32\x1b.holdfast.v1.WithdrawnTopic\x12\x13\n\x0bwindow_from\x18\x03 \x01(\t\x12\x11\n\twindow_to\x18\x04 \x01(\t\"T\n\x0eWithdrawnTopic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\r\x12(\n\x06\x62locks\x18\x03 \x03(\x0b\x32\x18.holdfast.v1.OffsetBlock\"D\n\x0bOffsetBlock\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x14\n\x0c\x66irst_offset\x18\x02 \x01(\x03\x12\x0c\n\x04\x62its\x18\x03 \x01(\x0c\x32\xb3\x02\n\x08\x45rasures\x12>\n\x05\x45rase\x12\x19.holdfast.v1.EraseRequest\x1a\x1a.holdfast.v1.EraseResponse\x12\x45\n\x0cPreviewErase\x12\x19.holdfast.v1.EraseRequest\x1a\x1a.holdfast.v1.EraseResponse\x12Z\n\x12GetWithdrawalScope\x12&.holdfast.v1.GetWithdrawalScopeRequest\x1a\x1c.holdfast.v1.WithdrawalScope\x12\x44\n\x08Withdraw\x12\x1c.holdfast.v1.WithdrawRequest\x1a\x1a.holdfast.v1.EraseResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,34 +37,38 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ERASERESPONSE_RECORDSBYTOPICENTRY']._serialized_options = b'8\001'
   _globals['_COVEREDTOPIC_FOREIGNROUTESENTRY']._loaded_options = None
   _globals['_COVEREDTOPIC_FOREIGNROUTESENTRY']._serialized_options = b'8\001'
-  _globals['_ERASEREQUEST']._serialized_start=66
-  _globals['_ERASEREQUEST']._serialized_end=179
-  _globals['_ERASERESPONSE']._serialized_start=182
-  _globals['_ERASERESPONSE']._serialized_end=662
-  _globals['_ERASERESPONSE_RECORDSBYTOPICENTRY']._serialized_start=609
-  _globals['_ERASERESPONSE_RECORDSBYTOPICENTRY']._serialized_end=662
-  _globals['_ERASURE']._serialized_start=665
-  _globals['_ERASURE']._serialized_end=816
-  _globals['_GETWITHDRAWALSCOPEREQUEST']._serialized_start=818
-  _globals['_GETWITHDRAWALSCOPEREQUEST']._serialized_end=884
-  _globals['_WITHDRAWALSCOPE']._serialized_start=887
-  _globals['_WITHDRAWALSCOPE']._serialized_end=1097
-  _globals['_EARLIERCOPIES']._serialized_start=1099
-  _globals['_EARLIERCOPIES']._serialized_end=1153
-  _globals['_COVEREDTOPIC']._serialized_start=1156
-  _globals['_COVEREDTOPIC']._serialized_end=1386
-  _globals['_COVEREDTOPIC_FOREIGNROUTESENTRY']._serialized_start=1334
-  _globals['_COVEREDTOPIC_FOREIGNROUTESENTRY']._serialized_end=1386
-  _globals['_SKIPPEDTOPIC']._serialized_start=1388
-  _globals['_SKIPPEDTOPIC']._serialized_end=1432
-  _globals['_WITHDRAWREQUEST']._serialized_start=1434
-  _globals['_WITHDRAWREQUEST']._serialized_end=1531
-  _globals['_WITHDRAWAL']._serialized_start=1534
-  _globals['_WITHDRAWAL']._serialized_end=1662
-  _globals['_WITHDRAWNTOPIC']._serialized_start=1664
-  _globals['_WITHDRAWNTOPIC']._serialized_end=1748
-  _globals['_OFFSETBLOCK']._serialized_start=1750
-  _globals['_OFFSETBLOCK']._serialized_end=1818
-  _globals['_ERASURES']._serialized_start=1821
-  _globals['_ERASURES']._serialized_end=2128
+  _globals['_ERASEREQUEST']._serialized_start=67
+  _globals['_ERASEREQUEST']._serialized_end=219
+  _globals['_KEPTCOPIES']._serialized_start=221
+  _globals['_KEPTCOPIES']._serialized_end=249
+  _globals['_LEFTCOPIES']._serialized_start=251
+  _globals['_LEFTCOPIES']._serialized_end=318
+  _globals['_ERASERESPONSE']._serialized_start=321
+  _globals['_ERASERESPONSE']._serialized_end=840
+  _globals['_ERASERESPONSE_RECORDSBYTOPICENTRY']._serialized_start=787
+  _globals['_ERASERESPONSE_RECORDSBYTOPICENTRY']._serialized_end=840
+  _globals['_ERASURE']._serialized_start=843
+  _globals['_ERASURE']._serialized_end=1017
+  _globals['_GETWITHDRAWALSCOPEREQUEST']._serialized_start=1019
+  _globals['_GETWITHDRAWALSCOPEREQUEST']._serialized_end=1085
+  _globals['_WITHDRAWALSCOPE']._serialized_start=1088
+  _globals['_WITHDRAWALSCOPE']._serialized_end=1298
+  _globals['_EARLIERCOPIES']._serialized_start=1300
+  _globals['_EARLIERCOPIES']._serialized_end=1354
+  _globals['_COVEREDTOPIC']._serialized_start=1357
+  _globals['_COVEREDTOPIC']._serialized_end=1587
+  _globals['_COVEREDTOPIC_FOREIGNROUTESENTRY']._serialized_start=1535
+  _globals['_COVEREDTOPIC_FOREIGNROUTESENTRY']._serialized_end=1587
+  _globals['_SKIPPEDTOPIC']._serialized_start=1589
+  _globals['_SKIPPEDTOPIC']._serialized_end=1633
+  _globals['_WITHDRAWREQUEST']._serialized_start=1635
+  _globals['_WITHDRAWREQUEST']._serialized_end=1732
+  _globals['_WITHDRAWAL']._serialized_start=1735
+  _globals['_WITHDRAWAL']._serialized_end=1863
+  _globals['_WITHDRAWNTOPIC']._serialized_start=1865
+  _globals['_WITHDRAWNTOPIC']._serialized_end=1949
+  _globals['_OFFSETBLOCK']._serialized_start=1951
+  _globals['_OFFSETBLOCK']._serialized_end=2019
+  _globals['_ERASURES']._serialized_start=2022
+  _globals['_ERASURES']._serialized_end=2329
 # @@protoc_insertion_point(module_scope)

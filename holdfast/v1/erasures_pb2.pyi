@@ -7,23 +7,41 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class EraseRequest(_message.Message):
-    __slots__ = ("topics", "patterns", "keys", "erase_id", "wait_ms", "resume")
+    __slots__ = ("topics", "patterns", "keys", "erase_id", "wait_ms", "resume", "kept")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     PATTERNS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     ERASE_ID_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     RESUME_FIELD_NUMBER: _ClassVar[int]
+    KEPT_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedScalarFieldContainer[str]
     patterns: _containers.RepeatedScalarFieldContainer[str]
     keys: _containers.RepeatedScalarFieldContainer[bytes]
     erase_id: bytes
     wait_ms: int
     resume: bytes
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., keys: _Optional[_Iterable[bytes]] = ..., erase_id: _Optional[bytes] = ..., wait_ms: _Optional[int] = ..., resume: _Optional[bytes] = ...) -> None: ...
+    kept: KeptCopies
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., keys: _Optional[_Iterable[bytes]] = ..., erase_id: _Optional[bytes] = ..., wait_ms: _Optional[int] = ..., resume: _Optional[bytes] = ..., kept: _Optional[_Union[KeptCopies, _Mapping]] = ...) -> None: ...
+
+class KeptCopies(_message.Message):
+    __slots__ = ("topics",)
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, topics: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class LeftCopies(_message.Message):
+    __slots__ = ("topics", "hidden_topics", "advice")
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    HIDDEN_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    ADVICE_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    hidden_topics: int
+    advice: str
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., advice: _Optional[str] = ...) -> None: ...
 
 class EraseResponse(_message.Message):
-    __slots__ = ("erase_id", "finished", "records", "delayed", "searched", "total", "topics", "other_topics", "unconfirmed_brokers", "hidden_topics", "resume", "problem", "purged_objects", "warnings", "records_by_topic", "late_copies", "holding_groups", "hidden_groups")
+    __slots__ = ("erase_id", "finished", "records", "delayed", "searched", "total", "topics", "other_topics", "unconfirmed_brokers", "hidden_topics", "resume", "problem", "purged_objects", "warnings", "records_by_topic", "late_copies", "holding_groups", "hidden_groups", "left")
     class RecordsByTopicEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -49,6 +67,7 @@ class EraseResponse(_message.Message):
     LATE_COPIES_FIELD_NUMBER: _ClassVar[int]
     HOLDING_GROUPS_FIELD_NUMBER: _ClassVar[int]
     HIDDEN_GROUPS_FIELD_NUMBER: _ClassVar[int]
+    LEFT_FIELD_NUMBER: _ClassVar[int]
     erase_id: bytes
     finished: bool
     records: int
@@ -67,23 +86,26 @@ class EraseResponse(_message.Message):
     late_copies: int
     holding_groups: _containers.RepeatedScalarFieldContainer[str]
     hidden_groups: int
-    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ..., problem: _Optional[str] = ..., purged_objects: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., records_by_topic: _Optional[_Mapping[str, int]] = ..., late_copies: _Optional[int] = ..., holding_groups: _Optional[_Iterable[str]] = ..., hidden_groups: _Optional[int] = ...) -> None: ...
+    left: LeftCopies
+    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ..., problem: _Optional[str] = ..., purged_objects: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., records_by_topic: _Optional[_Mapping[str, int]] = ..., late_copies: _Optional[int] = ..., holding_groups: _Optional[_Iterable[str]] = ..., hidden_groups: _Optional[int] = ..., left: _Optional[_Union[LeftCopies, _Mapping]] = ...) -> None: ...
 
 class Erasure(_message.Message):
-    __slots__ = ("erase_id", "topics", "patterns", "key_hashes", "withdrawal", "withdrawal_hash")
+    __slots__ = ("erase_id", "topics", "patterns", "key_hashes", "withdrawal", "withdrawal_hash", "letter_topics")
     ERASE_ID_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     PATTERNS_FIELD_NUMBER: _ClassVar[int]
     KEY_HASHES_FIELD_NUMBER: _ClassVar[int]
     WITHDRAWAL_FIELD_NUMBER: _ClassVar[int]
     WITHDRAWAL_HASH_FIELD_NUMBER: _ClassVar[int]
+    LETTER_TOPICS_FIELD_NUMBER: _ClassVar[int]
     erase_id: bytes
     topics: _containers.RepeatedScalarFieldContainer[str]
     patterns: _containers.RepeatedScalarFieldContainer[str]
     key_hashes: _containers.RepeatedScalarFieldContainer[bytes]
     withdrawal: Withdrawal
     withdrawal_hash: bytes
-    def __init__(self, erase_id: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., key_hashes: _Optional[_Iterable[bytes]] = ..., withdrawal: _Optional[_Union[Withdrawal, _Mapping]] = ..., withdrawal_hash: _Optional[bytes] = ...) -> None: ...
+    letter_topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, erase_id: _Optional[bytes] = ..., topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., key_hashes: _Optional[_Iterable[bytes]] = ..., withdrawal: _Optional[_Union[Withdrawal, _Mapping]] = ..., withdrawal_hash: _Optional[bytes] = ..., letter_topics: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GetWithdrawalScopeRequest(_message.Message):
     __slots__ = ("topic", "earlier_topics")

@@ -62,7 +62,8 @@ class ErasuresServicer(object):
     def Erase(self, request, context):
         """Makes the records and delayed records of keys unreadable on all brokers. Requires `manage` on every topic
         and pattern. An erasure that has begun continues even if the call ends or the leader changes. The bytes
-        stay in the brokers' files until `holdfast vacuum`.
+        stay in the brokers' files until `holdfast vacuum`. From feature level 12 on, it also removes the dead letters
+        of these keys and topics, from each dead-letter topic on which the caller has `manage`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -217,11 +217,11 @@ class Shop(RuleBasedStateMachine):
     async def erase(self, topics, key):
         listed = self.model.listed(*TOPICS)
         planned = await self.bus.erase(topics, [key], dry_run=True)
-        result = await self._erasing(self.bus.erase(topics, [key]))
+        result = await self._erasing(self.bus.erase(topics, [key], keep="*"))
         assert result.records == self.model.erase(topics, key), "the count of an erase"
-        assert set(result.other_topics) >= self.model.holders_of_copies(topics), "the other topics"
+        assert set(result.other_topics) >= self.model.holders_of_copies(topics, key), "the other topics"
         assert (planned.records, planned.other_topics) == (result.records, result.other_topics), "a dry run"
-        await self._after_erasure(topics, listed)
+        await self._after_erasure(result.topics, listed)
 
     @step(
         topic=one_of(ORDERS, ORDERS, ORDERS, "ledger", GROUP_LETTERS, PRICES),

@@ -194,10 +194,14 @@ class Model:
                 record.removed = "compacted"
 
     def erase(self, topics, key):
-        """Remove a key from some topics, and return the number of removed records."""
+        """Remove a key from some topics and their dead letters, and return the number of removed records."""
         self.erasures.append((topics, key, self.index))
         # The tombstone of an earlier erase stays, because an open table may still need it.
         found = [each for each in self.stored(*topics) if each.key == key and each.event]
+        # A letter of a letter names only the first dead-letter topic, which all sources of the group share.
+        origins = {*topics, *([GROUP_LETTERS] if set(topics) & set(SOURCES) else [])}
+        letters = [each for each in self.stored(*LETTERS) if each.key == key and each.topic not in topics]
+        found += [each for each in letters if each.original.topic in origins]
         for record in found:
             record.removed = "erased"
         for topic in COMPACTED:
@@ -220,13 +224,13 @@ class Model:
             record.removed = "withdrawn"
         return Counter(record.topic for record in found)
 
-    def holders_of_copies(self, topics):
-        """Return the other topics that hold copies of records of these topics."""
+    def holders_of_copies(self, topics, key):
+        """Return the other topics that hold copies of a key's records in these topics."""
         ours = set(self.log(*topics))
         for record in self.log(*TOPICS):
             if record.original in ours:
                 ours.add(record)
-        return {record.topic for record in ours if not record.removed} - set(topics)
+        return {record.topic for record in ours if not record.removed and record.key == key} - set(topics)
 
     def archive(self, topic):
         """Put a topic's local records into one chunk. The only effect is that they expire together."""

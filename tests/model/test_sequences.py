@@ -286,3 +286,13 @@ def test_the_model_finds_a_withdrawal_that_removes_one_record_too_many():
         pytest.raises(AssertionError, match="counts of a with"),
     ):
         shop.withdraw(where=ABOVE_FIVE)
+
+
+def test_an_erase_removes_only_the_dead_letters_of_its_topics():
+    with started(orders=[(key, LARGE, 1) for key in "ab"]) as shop:
+        shop.consume("join", dict.fromkeys("ab", "reject"), PRICES, [("a", LARGE, 1)])
+        shop.review("ab")
+        shop.erase((ORDERS,), "a")
+        assert [each.original.topic for each in shop.model.stored("shop.dead") if each.key == "a"] == [PRICES]
+        shop.redrive()
+        shop.read(ORDERS)

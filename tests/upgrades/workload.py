@@ -114,7 +114,7 @@ async def _removals(test, bus):
         await bus.publish_many("compacted", [b"1", b"2", b"3"], ["k", "k", "l"])
     await test.advance(1)
     await bus.compact_topic("compacted")
-    await bus.erase(["a", "b"], "k2")
+    await bus.erase(["a", "b", "dead"], "k2")
     with TemporaryDirectory() as folder:
         await bus.withdraw("a", start="earliest", end="latest", where="json.n > 17", save=f"{folder}/saved")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
@@ -14,11 +15,12 @@ from holdfast.cli.framework.options import Yes
 from holdfast.cli.framework.times import parse_seconds
 from holdfast.cli.output.removals import holding_groups
 from holdfast.cli.output.results import Note, Result, Text
+from holdfast.errors import FailedPreconditionError
 from holdfast.text.plain_text import readable
 from holdfast.text.sizes import counted
 
 if TYPE_CHECKING:
-    from holdfast import Erased
+    from holdfast import Client, Erased
 
 #: The confirmation names at most this many keys.
 _SHOWN = 5
@@ -40,6 +42,14 @@ def erase(
             help="Erase from the topics that match this pattern, with * and ?. May be repeated.",
         ),
     ] = None,
+    keep: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--keep",
+            metavar="TOPIC",
+            help="Let the copies stay that routes have made in this topic or pattern. May be repeated.",
+        ),
+    ] = None,
     yes: Yes = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show what would be erased, and change nothing.")
@@ -57,6 +67,9 @@ def erase(
 ) -> Result:
     """Make all records with the given keys unreadable on all brokers.
 
+    Their dead letters go too. If routes have copied from the topics, the command asks about each target; with
+    --yes, name each target with --topic or --keep.
+
     Run `holdfast vacuum` afterwards to remove their bytes from the disks.
     """
     from holdfast.cli.output.progress import ProgressBar
@@ -70,11 +83,25 @@ def erase(
     if not dry_run:
         count = counting(session, lambda bus: of_erase(bus, names, raw))
         confirm(yes, "an erase cannot be undone", question, "nothing was erased", count=count)
-    with ProgressBar("erase") as bar:
-        done = session.call(
-            lambda bus: bus.erase(names, raw, dry_run=dry_run, on_progress=bar.update, timeout=timeout)
-        )
-    return Result(done, _describe(done, len(raw), dry_run))
+    kept = list(keep or ())
+
+    async def run(bus: Client) -> Erased:
+        with ProgressBar("erase") as bar:
+            return await bus.erase(
+                names, raw, keep=kept, dry_run=dry_run, on_progress=bar.update, timeout=timeout
+            )
+
+    while True:
+        try:
+            done = session.call(run)
+        except FailedPreconditionError as error:
+            if yes or not sys.stdin.isatty() or "target" not in error.metadata:
+                raise
+            target = error.metadata["target"]
+            question = f"Routes have copied records to {target}. Erase the keys there too?"
+            (names if typer.confirm(question, default=None, err=True) else kept).append(target)
+        else:
+            return Result(done, _describe(done, len(raw), dry_run))
 
 
 def _describe(done: Erased, keys: int, dry_run: bool) -> Iterator[Text]:

@@ -54,13 +54,13 @@ async def test_records_delayed_records_and_dead_letters_are_erased():
         await bus.settle()
         places = {(each.partition, each.offset) for each in bus.records("orders") if each.key != KEY.encode()}
         seen = []
-        done = await bus.erase("orders", KEY, on_progress=lambda *pair: seen.append(pair))
-        assert done == holdfast.Erased(2, 1, ("archive", "copies", "orders.dead"), ("orders",))
-        assert seen[-1] == (6, 6)
+        done = await bus.erase("orders", KEY, keep="*", on_progress=lambda *pair: seen.append(pair))
+        assert done == holdfast.Erased(4, 1, ("archive", "copies"), ("orders", "orders.dead"))
+        assert seen[-1] == (10, 10)
         assert {(each.partition, each.offset) for each in bus.records("orders")} == places
         assert [each.key for each in await bus.delayed("orders")] == [b"bob"]
         done = await bus.erase(["*"], [KEY.encode(), "nobody"])
-        assert (done.records, done.other_topics) == (6, ())
+        assert (done.records, done.other_topics) == (4, ())
         assert len(bus.dead_letters("orders.dead")) == 2
         # The erase is over, so the key can be used again. A schedule is a definition, and stays.
         await bus.publish("orders", b"new", KEY)
