@@ -88,8 +88,13 @@ def test_a_busy_handler_moves_to_the_leader_and_repeats_no_call(scene, ordering,
 
 def test_a_job_keeps_its_lease_if_the_move_takes_longer_than_a_member_may_be_away(scene, monkeypatch):
     scene.work_through_a_follower(scene.handler(60, ordering="none"))
-    # Each attempt to connect begins with this check.
-    monkeypatch.setattr(GroupStream, "_check_cluster", lambda it, _: asyncio.sleep(4 if it._server else 0))
+    serve = GroupStream._serve
+
+    async def serve_late(stream, *given):
+        await asyncio.sleep(4 if stream._server else 0)
+        await serve(stream, *given)
+
+    monkeypatch.setattr(GroupStream, "_serve", serve_late)
     scene.publish(1, gap=0.1)
     beside = scene.publisher.loop.create_task(scene.handler(ordering="none")(scene.bus))
     scene.sim.run_for(9)
@@ -151,7 +156,8 @@ def test_a_member_keeps_its_stream_while_a_search_would_find_a_follower_again(sc
 
     # The leader wins one search, and would lose a second one after the stream has ended.
     slow.append("follower:1")
-    monkeypatch.setattr(GroupStream, "_check_cluster", lambda *_: slow.pop() and asyncio.sleep(0))
+    take = GroupStream._take_destination
+    monkeypatch.setattr(GroupStream, "_take_destination", lambda stream: slow.pop() and take(stream))
     scene.sim.run_for(5)
     assert scene.streams == ["follower:1", "leader:1"]
 

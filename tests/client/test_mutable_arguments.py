@@ -129,7 +129,7 @@ async def test_skip_records_takes_its_offsets_when_it_begins(client, test):
     assert (await client.group("g")).partitions[0].floor == 1
 
 
-async def test_restore_parked_takes_its_places_when_it_begins(client, test, monkeypatch):
+async def test_restore_parked_takes_its_places_when_it_begins(client, test):
     @client.subscriber("a", group="g", ordering="none")
     async def park(record: holdfast.Record) -> None:
         raise holdfast.ParkRecord
@@ -137,8 +137,6 @@ async def test_restore_parked_takes_its_places_when_it_begins(client, test, monk
     await client.create_topic("a", partitions=1)
     await client.publish_many("a", [b"0", b"1"])
     await test.settle()
-    # Only a call for a named replay waits before it reads the places.
-    monkeypatch.setattr("holdfast.client.calls.groups.check_replay_exists", lambda *_: asyncio.sleep(0))
     task = await begun(client.restore_parked("g", places := [("a", 0, 0)], discard=True))
     places.append(("a", 0, 1))
     assert await task == 1

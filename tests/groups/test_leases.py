@@ -141,7 +141,13 @@ def test_a_short_pause_is_enough_to_lose_records(scene, style, missed):
 def test_a_worker_that_cannot_join_again_stops_before_others_get_its_records(scene, monkeypatch):
     _, begun = scene.member("handler", "a", 60)
     assert scene.sim.run_until(lambda: begun == [0, 1], 10)
-    monkeypatch.setattr(GroupStream, "_check_cluster", lambda *_: asyncio.sleep(6))
+    serve = GroupStream._serve
+
+    async def serve_late(*given):
+        await asyncio.sleep(6)
+        await serve(*given)
+
+    monkeypatch.setattr(GroupStream, "_serve", serve_late)
     scene.end_streams(UnavailableError("a proxy is down"))
     scene.sim.run_for(5)
     assert begun == [0, 1, 2]

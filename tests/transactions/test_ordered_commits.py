@@ -24,7 +24,6 @@ from holdfast.errors import (
     StorageFullError,
     UnavailableError,
 )
-from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.v1 import bus_pb2
 from tests.support.sim_stage import OPTIONS, Stage, play
 
@@ -447,12 +446,10 @@ async def test_a_burst_of_transactions_without_keys_is_spread_and_each_stays_in_
     assert len({first.partition for first, _ in acks[1::2]}) == 1
 
 
-@pytest.mark.parametrize(("first", "second", "used"), [(9, 9, 2), (8, 8, 1), (8, 9, 1), (9, 8, 2)])
-async def test_a_repeated_merge_is_told_its_places_at_any_level(bus, wire, monkeypatch, first, second, used):
+async def test_a_repeated_merge_is_told_its_places(bus, wire):
     async def send_twice(request, send, tries):
-        for level in (first, second):
-            monkeypatch.setattr(FeatureLevel, "present", level)
-            response = await send()
+        await send()
+        response = await send()
         assert response.repeated_call
         return response
 
@@ -460,7 +457,7 @@ async def test_a_repeated_merge_is_told_its_places_at_any_level(bus, wire, monke
     acks = await asyncio.gather(*[commit(bus, str(number)) for number in range(9)])
     stored = {(each.partition, each.offset): int(each.value) async for each in bus.replay("t")}
     assert [stored[ack.partition, ack.offset] for (ack,) in acks] == list(range(9)) == sorted(stored.values())
-    assert len({ack.partition for (ack,) in acks[1:]}) == used
+    assert len({ack.partition for (ack,) in acks[1:]}) == 2
 
 
 @pytest.mark.parametrize("sizes", [[2], [1, 0], [1 << 31, 1 << 31, 1]])
