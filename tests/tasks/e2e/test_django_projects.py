@@ -201,7 +201,16 @@ def handle(record: holdfast.Record): ...
 
 @pytest.mark.release
 @pytest.mark.parametrize("database", ["sqlite"], indirect=True)
-def test_a_worker_of_one_queue_runs_no_relay(bus, manage):
+def test_a_worker_of_one_queue_relays_its_tasks(bus, manage):
+    shell(manage, "write.enqueue('through the outbox')")
+    with manage("holdfast_worker", "--queue", "default"):
+        eventually_sync(lambda: "tasks.default" in [each.name for each in bus.topics()])
+        eventually_sync(lambda: any(b"the outbox" in each.value for each in bus.replay("tasks.default")))
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+def test_a_worker_of_one_queue_without_the_outbox_runs_no_relay(bus, manage):
     shell(manage, "publish('booked', 'unsent')")
     with manage("holdfast_worker", "--backend", "direct", "--queue", "default"):
         shell(manage, "write.using(backend='direct').enqueue('task')")

@@ -21,12 +21,13 @@ from opentelemetry import trace
 
 from holdfast import Context, RejectRecord
 from holdfast.cli.run import command_tree
-from holdfast.errors import FailedPreconditionError, RecordTooLargeError
+from holdfast.errors import FailedPreconditionError, PermissionDeniedError, RecordTooLargeError
 from holdfast.inbox import PostgresInbox, SqliteInbox
-from holdfast.integrations.django import bus, project, publish, publish_many, resend, subscriber
+from holdfast.integrations.django import Backend, bus, project, publish, publish_many, resend, subscriber
 from holdfast.integrations.django.framework import task_backends
 from holdfast.integrations.django.relay import ProjectRelay
 from holdfast.integrations.django.tables.models import Inbox, Outbox
+from holdfast.integrations.django.worker import task_handler
 from holdfast.operations.readings import of_readings
 from holdfast.outbox import DatabaseError, PostgresOutbox, SqliteOutbox, pace
 from holdfast.testing.django import HoldfastMixin, project_test_bus
@@ -371,6 +372,57 @@ def test_tasks_go_through_the_outbox_and_wait_for_their_time(django_bus):
     assert (entries(), len(bus.delayed("tasks.default"))) == (["now"], 1)
     django_bus.advance(timedelta(minutes=4))
     assert entries() == ["now", "later"]
+
+
+@pytest.mark.parametrize(
+    ("options", "uses_outbox"),
+    [({}, True), ({"address": "127.0.0.1:1"}, False), ({"client": {}}, False), ({"on_commit": False}, False)],
+)
+def test_only_a_backend_that_commits_with_the_project_uses_the_outbox(options, uses_outbox):
+    assert Backend("other", {"OPTIONS": options}).uses_outbox == uses_outbox
+
+
+@pytest.mark.django_db(transaction=True, databases=["default", "other"])
+def test_a_task_waits_for_a_transaction_in_another_database():
+    for rolls_back in (True, False):
+        with transaction.atomic("other"):
+            write.enqueue("task")
+            assert not Outbox.objects.exists()
+            transaction.set_rollback(rolls_back, "other")
+    assert Outbox.objects.count() == 1
+
+
+@pytest.mark.parametrize("fault", ["missing", "without keys"])
+def test_a_task_waits_in_the_outbox_until_an_upgraded_worker_prepares_its_queue(db, settings, fault):
+    with project_test_bus() as test:
+        settings.TASKS = {"default": settings.TASKS["default"] | {"QUEUES": ["default", "later"]}}
+        if fault == "without keys":
+            bus.create_topic("tasks.later", idempotency_ttl_ms=0)
+        write.using(queue_name="later").enqueue("waits")
+        with pytest.raises(FailedPreconditionError, match=r"'tasks\.later'"):
+            test.advance(120)
+        assert Outbox.objects.get().failed is None
+        test.include(task_handler(task_backends["default"], "later"))
+        test.advance(31)
+        assert entries() == ["waits"]
+
+
+def test_a_worker_that_may_not_prepare_its_queue_names_the_command(django_bus):
+    bus.change_topic("tasks.default", idempotency_ttl_ms=0)
+    with (
+        patch.object(type(bus), "change_topic", side_effect=PermissionDeniedError("needs manage")),
+        pytest.raises(PermissionDeniedError, match=r"topic update tasks\.default --idempotency-ttl 1d"),
+    ):
+        task_handler(task_backends["default"], "default")
+
+
+def test_a_test_may_enqueue_on_a_queue_that_no_setting_lists(db, settings):
+    settings.TASKS = {"default": settings.TASKS["default"] | {"QUEUES": []}}
+    with project_test_bus() as test:
+        write.using(queue_name="any").enqueue("stored")
+        test.settle()
+        assert len(test.records("tasks.any")) == 1
+        write.using(queue_name="last").enqueue("never relayed")
 
 
 @pytest.mark.django_db(transaction=True)

@@ -23,10 +23,11 @@ from recipes import recipe
 
 import holdfast
 from holdfast.errors import InvalidArgumentError
-from holdfast.integrations.django import bus, pools, project, publish, worker
+from holdfast.integrations.django import Backend, bus, pools, project, publish, worker
 from holdfast.integrations.django.database import connect_anew
 from holdfast.integrations.django.framework import base
 from holdfast.integrations.django.management.commands import holdfast_worker
+from holdfast.integrations.django.relay import ProjectRelay
 from holdfast.integrations.django.tables.models import Inbox, Outbox
 from holdfast.outbox import DatabaseError
 from holdfast.testing import TestBus
@@ -148,7 +149,7 @@ def start_worker(*arguments):
         patch.object(project, "project_client", lambda: client),
         patch.object(holdfast_worker.Command, "check_migrations"),
         patch.object(project, "fresh_connections", MagicMock()),
-        patch("holdfast.integrations.django.backend.TaskQueues", lambda *_: SimpleNamespace(bus=client)),
+        patch("holdfast.integrations.django.backend.TaskQueues", lambda *_: MagicMock(bus=client)),
         patch.dict("holdfast.integrations.django.backend._queues", clear=True),
     ):
         call_command("holdfast_worker", *arguments)
@@ -171,6 +172,18 @@ def test_the_worker_names_the_queues_that_it_leaves_out_and_its_advice_runs_them
     assert (start_worker()[0], caplog.text) == (["default/a", "default/b"], "")
     start_worker("--queue", "a")
     assert "does not run the queues ['b'] of TASKS['default']" in caplog.text
+
+
+def test_every_worker_of_a_backend_with_the_outbox_relays_it_for_all_queues(settings):
+    settings.TASKS = settings.TASKS | {"default": {"BACKEND": BACKEND, "QUEUES": ["a", "b"]}}
+
+    def relays(*arguments):
+        return sum(isinstance(each, ProjectRelay) for each in start_worker(*arguments)[1])
+
+    with patch.object(Backend, "admit_relay", autospec=True) as admit:
+        assert relays("--queue", "a") == 1
+    assert [call.args[1] for call in admit.call_args_list if call.args[0].uses_outbox] == ["a", "b"]
+    assert (relays(), relays("--backend", "direct", "--queue", "default")) == (1, 0)
 
 
 def test_the_worker_names_a_listed_module_without_handlers(settings, caplog):

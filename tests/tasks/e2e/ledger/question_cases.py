@@ -84,7 +84,7 @@ def test_an_alias_runs_the_tasks_that_were_queued_under_an_old_name(django_bus, 
 
 
 def test_a_second_backend_has_its_own_attempts(db, settings):
-    options = {"prefix": "hasty.", "attempts": 1, "outbox": True}
+    options = {"prefix": "hasty.", "attempts": 1}
     settings.TASKS = settings.TASKS | {"hasty": settings.TASKS["default"] | {"OPTIONS": options}}
     with project_test_bus() as test:
         note.enqueue("")

@@ -15,6 +15,9 @@ if "PGHOST" in os.environ:
 DATABASES["default"] |= {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}
 HOLDFAST = {"SETUP": Path(__file__).with_name("bus.toml")}
 TASKS = {
-    "default": {"BACKEND": "holdfast.integrations.django.Backend", "OPTIONS": {"outbox": True}},
-    "direct": {"BACKEND": "holdfast.integrations.django.Backend", "OPTIONS": {"prefix": "direct."}},
+    "default": {"BACKEND": "holdfast.integrations.django.Backend"},
+    "direct": {
+        "BACKEND": "holdfast.integrations.django.Backend",
+        "OPTIONS": {"prefix": "direct.", "outbox": False},
+    },
 }
