@@ -31,7 +31,7 @@ SAMPLES = [
 NEWS = {"documents.ready": "is ready", "documents.dead": "has failed", "documents.late": "is late"}
 
 
-@bus.subscriber(list(NEWS), group="documents.print")
+@bus.subscriber(list(NEWS), group="documents.print", start="earliest")
 def print_news(record: Record) -> None:
     if record.key and (document := db.session.get(Document, record.key.decode())):
         print(f"{document.customer}: {document.id} {NEWS[record.topic]}", flush=True)

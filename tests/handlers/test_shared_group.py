@@ -83,18 +83,7 @@ async def test_a_worker_creates_its_group_once_and_logs_the_old_records(client, 
     assert len(seen) == len(set(seen)) == old
     (created,) = [each for each in caplog.records if "created it" in each.message]
     assert f"with {old} old records" in created.message
-    assert [each for each in caplog.records if each.levelno >= logging.WARNING] == [created][:old]
-
-
-@pytest.mark.parametrize(("records", "level"), [(99, "INFO"), (100, "WARNING")])
-async def test_a_few_recent_records_are_no_backlog_of_a_new_group(client, test, caplog, records, level):
-    caplog.set_level(logging.INFO)
-    await client.create_topic("a")
-    await client.publish_many("a", ["new"] * records)
-    await test.advance(590)
-    client.include(handler("a", []))
-    await test.settle()
-    assert [each.levelname for each in caplog.records if "created it" in each.message] == [level]
+    assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
 
 
 async def test_a_worker_adds_all_topics_in_one_change_and_the_first_option_wins(client, test, caplog):

@@ -404,7 +404,9 @@ class Shop(RuleBasedStateMachine):
         for name, (options, topics) in LETTER_GROUPS.items():
             if name not in self._letter_groups:
                 self._letter_groups[name] = LetterGroup(name, topics=topics, named=options.get("topics", ()))
-                await self.bus.put_group(name, holdfast.GroupDefinition(ordering="none", **options))
+                await self.bus.put_group(
+                    name, holdfast.GroupDefinition(ordering="none", start="earliest", **options)
+                )
             group, rejected = self._letter_groups[name], keys if name == "review" else ""
             member = Member(self.system, Group(name), dict.fromkeys(rejected, "reject"))
             await member.receive()

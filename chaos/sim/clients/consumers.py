@@ -68,6 +68,7 @@ class Consumer(Actor):
             subscription = bus.subscribe(
                 self.topics,
                 self.group,
+                start="earliest",
                 max_in_flight=rng.choice([3, 20, 1000]),
                 on_event=self._on_event,
                 give_up_after=None,
