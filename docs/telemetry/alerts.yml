@@ -258,15 +258,13 @@ groups:
           runbook_url: docs/operate/on-call.md#holdfastbacklogfull
 
       # The alerts about lag use this age, which leaves out running jobs, planned retries, pauses and rate limits.
-      # Brokers before release 0.8 export only the plain age. For a group that a cron job polls, record
-      # holdfast:group_allowed_delay_seconds, as docs/operate/monitoring.md shows.
+      # For a group that a cron job polls, record holdfast:group_allowed_delay_seconds, as
+      # docs/operate/monitoring.md shows.
       # A named replay's own group is left out: its records are old on purpose, and it has alerts of its own.
       - record: holdfast:group_overdue_seconds
         expr: >-
-          max by (namespace, group, topic) (
-            holdfast_group_overdue_seconds{group!~"_replay/.*"} or holdfast_group_lag_seconds{group!~"_replay/.*"}
-          )
-          unless max by (namespace, group, topic) (holdfast_group_overdue_seconds or holdfast_group_lag_seconds)
+          max by (namespace, group, topic) (holdfast_group_overdue_seconds{group!~"_replay/.*"})
+          unless max by (namespace, group, topic) (holdfast_group_overdue_seconds)
           < on (group) group_left max by (group) (holdfast:group_allowed_delay_seconds)
 
       # A group that is polled with Receive has no members, so the rule spares one whose records run, settle or are stuck.

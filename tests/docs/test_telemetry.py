@@ -57,7 +57,7 @@ QUIET = {
     'holdfast_route_errors_total{route="r"}': "3x480",
     'holdfast_route_missed_total{route="r"}': "0x480",
     'holdfast_group_lag{group="g",topic="t",partition="0"}': "5x480",
-    'holdfast_group_lag_seconds{group="g",topic="t",partition="0"}': "1x480",
+    'holdfast_group_overdue_seconds{group="g",topic="t",partition="0"}': "1x480",
     'holdfast_group_members{group="g"}': "1x480",
     'holdfast_settle_acks_total{group="g"}': "0+10x480",
     'holdfast_settle_nacks_total{group="g"}': "0x480",
@@ -130,7 +130,7 @@ TROUBLE: dict[str, tuple[dict[str, str], set[str]]] = {
         {
             'holdfast_group_members{group="g"}': "1x400 0x80",
             'holdfast_settle_acks_total{group="g"}': "0+10x400 4000x80",
-            'holdfast_group_lag_seconds{group="g",topic="t",partition="0"}': "1x400 1+15x80",
+            'holdfast_group_overdue_seconds{group="g",topic="t",partition="0"}': "1x400 1+15x80",
         },
         {"HoldfastGroupWithoutMembers"},
     ),
