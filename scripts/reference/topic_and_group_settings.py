@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from holdfast.common.feature_levels import LOWEST_SERVED
 from holdfast.settings.groups import GROUP_SETTINGS
 from holdfast.settings.setting import Setting
 from holdfast.settings.topics import TOPIC_SETTINGS
@@ -10,8 +11,7 @@ from scripts.reference import markdown
 _SECTION = """## Topics and groups
 
 Each setting has an option of the commands `create` and `update`, a key in a file for `holdfast apply`, and a
-name in Python. Options and files take [durations](times.md) such as `7d`, and sizes such as `10GiB`. The last
-column gives the [feature level](../operate/upgrading.md) that the cluster needs.
+name in Python. Options and files take [durations](times.md) such as `7d`, and sizes such as `10GiB`.
 
 ### Topics
 
@@ -54,7 +54,7 @@ in their unit: {fields}.
 `create_topic` and `change_topic` take these names too, and `TopicInfo` has them as fields. Under these names,
 0 always stands for the default.
 """
-_COLUMNS = ("meaning", "default", "values", "level")
+_COLUMNS = ("meaning", "default", "values")
 
 
 def section() -> str:
@@ -72,8 +72,9 @@ def _row(setting: Setting, *other_names: str) -> tuple[str, ...]:
     default = setting.format(setting.default)
     return (
         ", ".join(f"`{name}`" for name in (setting.option, setting.key, *other_names)),
-        markdown.inline(setting.help) + (" It cannot be changed later." if setting.fixed else ""),
+        markdown.inline(setting.help)
+        + (" It cannot be changed later." if setting.fixed else "")
+        + (f" It needs feature level {setting.level}." if setting.level > LOWEST_SERVED else ""),
         (f"`{default}`" if default else "") + (f": {setting.zero}" if setting.zero else ""),
         setting.allowed or ("a list of " if setting.unit.is_list else "") + f"`{setting.unit.metavar}`",
-        str(setting.level),
     )

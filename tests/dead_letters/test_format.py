@@ -134,6 +134,7 @@ def test_a_redriven_record_names_its_origin_and_its_group() -> None:
         "holdfast-redrive-offset": b"41",
         "holdfast-redrive-append-us": str(T0).encode(),
         "holdfast-redrive-count": b"1",
+        "holdfast-redrive-keeps-key": b"",
     }
     again = Death(
         group="billing",

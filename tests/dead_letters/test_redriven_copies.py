@@ -10,6 +10,7 @@ import pytest
 from holdfast import BacklogLimit, GroupDefinition, Nack, Record, RejectRecord, subscriber
 from holdfast.cluster.delivery.dead_letters import record_format
 from holdfast.errors import InvalidArgumentError
+from holdfast.headers import REDRIVE_KEEPS_KEY
 
 MAIL = GroupDefinition(topics=["shop.orders"], ordering="none", dead_letter="shop.dead")
 
@@ -167,7 +168,7 @@ async def test_a_copy_for_which_release_0_4_compacted_a_key_reaches_every_reader
     stock = record_format.redriven
     with monkeypatch.context() as release_0_4:
         release_0_4.setattr(
-            record_format, "redriven", lambda letter, **how: stock(letter, **how | {"keeps_key": False})
+            record_format, "redriven", lambda letter, **how: stock(letter, **how).without(REDRIVE_KEEPS_KEY)
         )
         release_0_4.setattr("holdfast.common.redrives.superseding_keys", lambda topic, batch: batch.keys)
         await bus.redrive_dead_letters("shop.dead", force=True)

@@ -303,6 +303,7 @@ async def test_redriven_records_go_where_they_came_from_and_off_the_list(node: N
         names.REDRIVE_OFFSET: b"5",
         names.REDRIVE_APPEND_US: str(T0).encode(),
         names.REDRIVE_COUNT: b"1",
+        names.REDRIVE_KEEPS_KEY: b"",
     }
     assert dict(second.headers)[names.REDRIVE_GROUP] == b"other"
     assert (await node.redrive())[-1].matched == 0

@@ -9,6 +9,7 @@ import pytest
 from holdfast import Transaction
 from holdfast.cluster.levels import LATEST
 from holdfast.errors import StorageFullError
+from tests.support.old_levels import serve_every_level
 from tests.support.sim_quota import ENGINE, MIB, QUOTA, fill, play, shrinks_to
 from tests.support.sim_stage import Stage
 
@@ -29,7 +30,9 @@ def stage(request):
     indirect=["stage"],
     ids=["pinned at level 4", "mostly deleted", "mostly kept"],
 )
-def test_deleting_a_topic_ends_the_refusals_and_changes_no_other_record(stage, receipt_bytes, left):
+def test_deleting_a_topic_ends_the_refusals_and_changes_no_other_record(
+    stage, receipt_bytes, left, monkeypatch
+):
     async def read(bus, **options):
         found = bus.replay(["a", "b"], linearizable=True, **options)
         return [(record.topic, record.offset, record.value) async for record in found]
@@ -43,25 +46,24 @@ def test_deleting_a_topic_ends_the_refusals_and_changes_no_other_record(stage, r
         await bus.delete_topic("uploads")
         return await bus.cut(), await read(bus)
 
-    async def upgrade(bus):
-        await bus.upgrade_cluster()
-
     async def after(bus):
         assert await read(bus) == await read(bus, end=cut) == receipts
         assert await read(bus, start=cut) == []
         await bus.publish("a", random.Random(2).randbytes(100_000))
 
     sim = stage.sim
-    cut, receipts = play(stage, before)
+    with monkeypatch.context() as old_release:
+        serve_every_level(old_release)
+        cut, receipts = play(stage, before)
     assert len(receipts) > 70
     if sim.settings.max_level < LATEST:
+        sim.run_for(10)
+        assert sim.elect().store.usage().used > 7.5 * MIB
         for node_id in sim.ids:
             sim.crash(node_id)
+        for node_id in sim.ids:
             sim.nodes[node_id].max_level = LATEST
             stage.start(node_id)
-            sim.run_for(3)
-        assert sim.elect().store.usage().used > 7.5 * MIB
-        play(stage, upgrade)
     assert shrinks_to(stage, left)
     play(stage, after)
 

@@ -53,6 +53,7 @@ from holdfast.storage.batch_rows import ChunkRow, IndexRow
 from holdfast.storage.memory_store import MemoryStore
 from holdfast.storage.port import Table, Writer
 from holdfast.v1 import bus_pb2, log_pb2, peer_pb2, quotas_pb2, topics_pb2
+from tests.support.old_levels import number_snapshots_as_of
 
 #: The feature level of tables that came later.
 SINCE = {
@@ -243,7 +244,8 @@ def lines(level: int) -> list[str]:
 
 
 @pytest.mark.parametrize("level", range(FIRST, LATEST + 1))
-def test_bytes_on_disk_and_between_brokers(level: int) -> None:
+def test_bytes_on_disk_and_between_brokers(level: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    number_snapshots_as_of(level, monkeypatch)
     assert lines(level) == rows_of(level).read_text().splitlines()
 
 

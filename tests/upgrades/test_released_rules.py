@@ -19,10 +19,12 @@ from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.levels import FIRST, LATEST
 from holdfast.cluster.state.limits import limits_of
 from holdfast.cluster.state.operations import OPERATIONS
+from holdfast.common.feature_levels import LOWEST_SERVED
 from holdfast.errors import StorageError
 from holdfast.v1 import log_pb2
 from tests.support import applying
 from tests.support.applying import Change, Follower, History, Outcome, Report
+from tests.support.old_levels import number_snapshots_as_of
 from tests.support.random_log import RandomLog
 
 from .workload import record_log
@@ -58,8 +60,9 @@ NEVER_REFUSED = {"expire_producers", "expire_marks", "sweep"}
 
 
 @pytest.fixture(params=sorted(released.OF_LEVEL))
-def released_level(request: pytest.FixtureRequest) -> tuple[int, Path]:
+def released_level(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> tuple[int, Path]:
     """A feature level, and the source of a release whose newest one it is."""
+    number_snapshots_as_of(request.param, monkeypatch)
     return request.param, released.source(released.OF_LEVEL[request.param])
 
 
@@ -90,7 +93,8 @@ def test_every_row_and_result_is_that_of_the_release(released_level: tuple[int, 
 @pytest.mark.release(but=[str(level) for level in sorted(released.OF_LEVEL)[-2:]])
 async def test_every_operation_gives_the_rows_of_the_release(released_level):
     level, tree = released_level
-    own, latest = [await record_log(each) for each in (level, LATEST)]
+    own = await record_log(level) if level >= LOWEST_SERVED else _record_old_log(level)
+    latest = await record_log(LATEST)
     # A later level's log shows whether this release ignores all that the older release does not know.
     histories = [History({}, log, _configuration(level)) for log in (own, latest, _unaudited(latest))]
     ours = applying.report(histories).outcomes
@@ -183,6 +187,17 @@ def _kinds(entry: bytes, change: Change) -> list[tuple[str, bool]]:
         for each, error in zip(ops, refused, strict=True)
         for op in (each.op, each.op.audited.op)
     ]
+
+
+def _record_old_log(level: int) -> list[bytes]:
+    """Return the workload's log from the last release that served clients at every level."""
+    program = (
+        "import asyncio, sys, msgspec; from tests.upgrades.workload import record_log; "
+        f"sys.stdout.buffer.write(msgspec.msgpack.encode(asyncio.run(record_log({level}))))"
+    )
+    environment = os.environ | released.environment(released.source(released.OF_LEVEL[LOWEST_SERVED]))
+    output = subprocess.check_output([sys.executable, "-c", program], env=environment, timeout=100)
+    return msgspec.msgpack.decode(output, type=list[bytes])
 
 
 def _apply_by(tree: Path, histories: list[History]) -> Report:
