@@ -17,6 +17,8 @@ from tests.last_release.selection import public_tests
 
 ROOT = Path(__file__).resolve().parents[2]
 _PRODUCT = ("holdfast", "chaos", "cluster", "rpc", "storage")
+#: The release's own fake broker acts as one of release 0.1, which today's client refuses.
+_FAKE_BROKER = "tests/support/fake_bus.py"
 _PLUGIN = "last_release_plugin"
 _FINISHED = (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.NO_TESTS_COLLECTED)
 
@@ -31,6 +33,8 @@ def run(release: Path, tree: Path, arguments: Sequence[str]) -> Outcomes:
     shutil.copytree(release, tree, ignore=lambda at, _: own if Path(at) == release else ["__pycache__"])
     for name in _PRODUCT:
         (tree / name).symlink_to(ROOT / name)
+    if (tree / _FAKE_BROKER).exists():
+        shutil.copy(ROOT / _FAKE_BROKER, tree / _FAKE_BROKER)
     # The programs that tests start in other folders import the installed Holdfast.
     for folder in (tree, tree / "tests"):
         _require_todays_product(folder)
