@@ -29,3 +29,6 @@ ACCEPTED: dict[str, Accepted] = {
     )
     for variant in ("[postgresql]", "[sqlite]", "_with_django_6[postgresql]", "_with_django_6[sqlite]")
 }
+ACCEPTED["tests/groups/test_former_position.py::test_with_old_brokers_the_former_offsets_are_printed"] = (
+    Accepted("correction", "Brokers and clients of 2.0 refuse such a broker", "needs release 0.9")
+)
