@@ -14,6 +14,7 @@ x-broker: &broker
       condition: service_completed_successfully
 
 x-environment: &environment
+  HOLDFAST_INSECURE: "false"
   HOLDFAST_TLS_ONLY: "true"
   HOLDFAST_AUTH_REQUIRED: "true"
   HOLDFAST_AUTH_ADMINS: admin
@@ -86,6 +87,7 @@ services:
     <<: *broker
     environment:
       HOLDFAST_ENDPOINTS: n1:7452,n2:7452,n3:7452
+      HOLDFAST_INSECURE: "false"
       HOLDFAST_CA: /certificates/authority/ca.crt
     volumes: ["console-certificates:/certificates/authority:ro"]
 

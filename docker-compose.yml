@@ -19,6 +19,8 @@ x-broker: &broker
 
 x-environment: &environment
   HOLDFAST_CLUSTER_ID: compose
+  # Only Docker's network and the host's loopback reach the ports. docker-compose.secure.yml adds authentication.
+  HOLDFAST_INSECURE: "true"
   # Docker does not restart an unhealthy container, so a broker that stays stuck exits.
   HOLDFAST_WATCHDOG_EXIT_MS: 70000
   HOLDFAST_MEMBERS: n1=n1:7450/7451,n2=n2:7450/7451,n3=n3:7450/7451
@@ -60,6 +62,7 @@ services:
     command: [console, --listen, "0.0.0.0:${CONSOLE_PORT:-7480}", --allow-host, console]
     environment:
       HOLDFAST_ENDPOINTS: n1:7450,n2:7450,n3:7450
+      HOLDFAST_INSECURE: "true"
     healthcheck:
       test: ["CMD", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:${CONSOLE_PORT:-7480}/metrics')"]
       interval: 10s

@@ -75,12 +75,14 @@ class BrokerProcess:
         if self.running:
             return
         inherited = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
+        own = dict(self.env)
         if self.release is not None:
             inherited |= released.environment(self.release)
+            own.pop("HOLDFAST_INSECURE", None)  # Releases before 2.0 refuse this setting, and do not need it.
         with self.log_path.open("ab") as log:
             self._process = subprocess.Popen(
                 [*self.prefix, sys.executable, "-m", self.module, "serve"],
-                env=inherited | self.env,
+                env=inherited | own,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,

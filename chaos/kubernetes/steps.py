@@ -106,7 +106,7 @@ class Steps:
         patch = [*_SMALL_VOLUMES, label | {"value": self._kubectl.namespace}]
         overlay = {
             # Kustomize refuses an absolute path.
-            "resources": [resource or os.path.relpath(_ROOT / "deploy/kubernetes", self._overlay)],
+            "resources": [resource or os.path.relpath(_ROOT / "deploy/kustomize/insecure", self._overlay)],
             "images": [_image_rule(image)],
             "patches": [{"target": {"kind": "StatefulSet"}, "patch": json.dumps(patch)}],
         }

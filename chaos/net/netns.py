@@ -89,6 +89,7 @@ class NamespaceNet:
                     "HOLDFAST_LISTEN": client,
                     "HOLDFAST_PEER_LISTEN": peer,
                     "HOLDFAST_MEMBERS": members(everybody),
+                    "HOLDFAST_INSECURE": "true",
                 },
             )
             for node, (client, peer) in everybody.items()

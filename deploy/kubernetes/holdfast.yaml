@@ -1,4 +1,5 @@
 # Three brokers. docs/operate/kubernetes.md says how to start and update them.
+# They start only with ../kustomize/secure or ../kustomize/insecure.
 apiVersion: v1
 kind: ConfigMap
 metadata:

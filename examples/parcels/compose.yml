@@ -28,8 +28,11 @@ services:
     pull_policy: never
     build: ../..
     restart: unless-stopped
-    # Without this, the broker would tell the other containers that its address is 127.0.0.1.
-    environment: {HOLDFAST_ADVERTISE: "broker:7450"}
+    environment:
+      # Without this, the broker would tell the other containers that its address is 127.0.0.1.
+      HOLDFAST_ADVERTISE: broker:7450
+      # Only the containers of this file reach the broker.
+      HOLDFAST_INSECURE: "true"
     volumes: ["broker:/data"]
   migrate:
     <<: *service

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import logging
-
 import pytest
 
 from holdfast.cli.run import FAILED, run
@@ -49,33 +47,15 @@ def test_an_empty_directory_is_refused(started: list[Settings], capsys: pytest.C
     assert not started
 
 
-def test_a_port_open_to_others_is_named(caplog: pytest.LogCaptureFixture) -> None:
-    process._check_open(make(listen="127.0.0.1:7450"))
+def test_grants_without_encryption_are_named(caplog: pytest.LogCaptureFixture) -> None:
+    tls, auth = {"cert": "a", "key": "b", "ca": "c"}, {"required": True}
+    process._check_encryption(make(listen=":7450", tls=tls | {"only": True}, auth=auth))
+    process._check_encryption(make(listen=":7450", insecure=True))
     assert not caplog.records
-    process._check_open(make(listen=":7450", peer_listen="[::]:7451"))
-    (record,) = caplog.records
-    assert record.levelno == logging.WARNING
-    assert "listen = 0.0.0.0:7450 is open on every network interface" in record.getMessage()
-    process._check_open(make(listen="h:1", peer_listen="[::]:7451", members="n1=h:1/2,n2=i:1/2"))
-    assert "listen = h:1 is open to others" in caplog.records[1].getMessage()
-    assert "peer_listen = [::]:7451" in caplog.records[2].getMessage()
-
-
-@pytest.mark.parametrize(
-    ("only", "required", "lacks"),
-    [(False, False, "authentication"), (True, False, "authentication"), (False, True, "encryption")],
-)
-def test_a_missing_protection_of_a_public_port_is_named(
-    only: bool, required: bool, lacks: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    tls = {"cert": "a", "key": "b", "ca": "c"}
-    process._check_open(make(listen=":7450", tls=tls | {"only": only}, auth={"required": required}))
-    assert f", without {lacks}: set" in caplog.records[0].getMessage()
-    caplog.clear()
-    process._check_open(make(listen=":7450", tls=tls | {"only": True}, auth={"required": True}))
-    assert not caplog.records
-    process._check_open(make(auth={"required": True}))
-    assert "no caller can authenticate" in caplog.records[0].getMessage()
+    process._check_encryption(make(listen=":7450", tls=tls, auth=auth))
+    process._check_encryption(make(auth=auth))
+    assert "without encryption: set tls.only" in caplog.messages[0]
+    assert "no caller can authenticate" in caplog.messages[1]
 
 
 def test_a_setting_with_two_values_takes_the_last(

@@ -52,6 +52,7 @@ async def test_brokers_form_a_cluster_over_ipv6(tmp_path):
                 members=",".join(f"n{each}=[::1]:{each}/{each + 1}" for each in ports),
                 listen=address("HOLDFAST_LISTEN", port),
                 peer_listen=address("HOLDFAST_PEER_LISTEN", port + 1),
+                insecure=True,
                 data_dir=tmp_path / str(port),
                 telemetry={} if brokers else telemetry,
             )

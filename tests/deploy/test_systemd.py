@@ -54,37 +54,48 @@ def test_the_unit_allows_the_archive_that_the_manual_describes():
 def test_the_settings_suit_each_machine():
     for node_id in ("n1", "n2", "n3"):
         loaded = settings.load(SETTINGS, env={"HOLDFAST_NODE_ID": node_id})
+        settings.check_listening(loaded)
+        assert not loaded.insecure
         assert loaded.watchdog.exit_ms > loaded.watchdog.stuck_ms > 0
         assert loaded.members[node_id].client.endswith(f":{loaded.client_listen_address.port}")
         assert loaded.members[node_id].peer.endswith(f":{loaded.peer_listen_address.port}")
 
 
-def test_the_units_command_starts_a_broker_that_a_script_can_wait_for(tmp_path):
+def test_the_units_command_starts_a_broker_that_a_script_can_wait_for(tmp_path, monkeypatch):
     unit = configparser.ConfigParser()
     unit.read_string(UNIT)
     service = unit["Service"]
     assert f"--data-dir /var/lib/{service['StateDirectory']}" in service["ExecStart"]
     command = service["ExecStart"].replace("/var/lib", str(tmp_path))
-    command = command.replace("/etc/holdfast/holdfast.toml", str(SETTINGS))
-    (port,) = free_ports(1, run=2)
+    command = command.replace("/etc/holdfast", str(tmp_path))
+    assert run(["security", "init", str(tmp_path / "security"), "--node", "n1=127.0.0.1"]) == 0
+    certificate = str(tmp_path / "security/brokers/n1")
+    (tmp_path / SETTINGS.name).write_text(SETTINGS.read_text().replace("/etc/holdfast", certificate))
+    (port,) = free_ports(1, run=4)
     loopback = {
         "HOLDFAST_LISTEN": f"127.0.0.1:{port}",
         "HOLDFAST_PEER_LISTEN": f"127.0.0.1:{port + 1}",
         "HOLDFAST_MEMBERS": f"n1=127.0.0.1:{port}/{port + 1}",
     }
     broker = Process(command.split()[1:], loopback, port, tmp_path / "log")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    admin = ["--endpoint", f"127.0.0.1:{port + 3}", "--certificate", str(tmp_path / "security/clients/admin")]
+    assert run(["context", "add", "prod", *admin]) == 0
+
+    def passes(check):
+        probe = [sys.executable, "-m", "holdfast.cli.probe", broker.address, check]
+        env = broker.env | {"HOLDFAST_CONFIG": str(tmp_path / SETTINGS.name)}
+        return subprocess.run(probe, env=env, check=False).returncode == 0
+
     try:
         broker.start()
-        broker.wait("liveness")
-        probe = [sys.executable, "-m", "holdfast.cli.probe", broker.address]
-        assert subprocess.run([*probe, "liveness"], check=False).returncode == 0
-        assert run(["cluster", "found", "-e", broker.address]) == 0
-        broker.hang_up()
-        broker.wait_for_log("no certificate to reload")
+        broker.wait_for_log("is serving")
+        assert passes("liveness")
+        assert run(["cluster", "found", "--context", "prod"]) == 0
         assert broker.terminate(int(service["TimeoutStopSec"])) == 0
         broker.start()
-        assert run(["cluster", "status", "--wait", "-e", broker.address]) == 0
-        assert broker.passes("readiness")
+        assert run(["cluster", "status", "--wait", "--context", "prod"]) == 0
+        assert passes("readiness")
     finally:
         broker.kill()
 
@@ -133,6 +144,8 @@ def test_a_broker_without_a_leader_reports_that_it_serves_and_that_it_stops(tmp_
         assert notifications.recv(64) == b"READY=1"
         assert broker.passes("liveness")
         assert not broker.passes("")
+        broker.hang_up()
+        broker.wait_for_log("no certificate to reload")
         assert broker.terminate(30) == 0
         assert notifications.recv(64) == b"STOPPING=1"
     finally:

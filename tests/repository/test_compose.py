@@ -50,11 +50,12 @@ def test_containers_lose_their_leader_and_no_record() -> None:
 
 def test_settings_in_the_containers_are_valid() -> None:
     image = dict(re.findall(r"(HOLDFAST_\w+)=(\S+?)(?: \\)?$", DOCKERFILE, re.MULTILINE))
-    shared = dict(re.findall(r"^  (HOLDFAST_\w+): (.+)$", COMPOSE, re.MULTILINE))
+    shared = dict(re.findall(r'^  (HOLDFAST_\w+): "?(.+?)"?$', COMPOSE, re.MULTILINE))
     nodes = re.findall(r"^      HOLDFAST_NODE_ID: (\w+)$", COMPOSE, re.MULTILINE)
     assert nodes == ["n1", "n2", "n3"]
     for node in nodes:
         loaded = settings.load(env=image | shared | {"HOLDFAST_NODE_ID": node})
+        settings.check_listening(loaded)
         assert set(loaded.members) == set(nodes)
         assert loaded.watchdog.exit_ms > loaded.watchdog.stuck_ms > 0
         assert loaded.members[node].client == f"{node}:{loaded.client_listen_address.port}"
@@ -111,6 +112,7 @@ def test_the_second_file_makes_the_brokers_secure(tmp_path: Path) -> None:
         service = SECURE.partition(f"\n  {node}:\n")[2].partition("volumes:")[0]
         own = dict(re.findall(r"^      (HOLDFAST_\w+): (.+)$", service, re.MULTILINE))
         loaded = settings.load(env=image | shared | own | {"HOLDFAST_NODE_ID": node})
+        assert not loaded.insecure
         assert loaded.tls.only
         assert loaded.auth.required
         assert (tmp_path / "clients" / loaded.auth.admins).is_dir()
@@ -185,5 +187,6 @@ def test_compose_takes_both_files() -> None:
 def test_the_console_listens_on_the_port_that_is_published_on_loopback() -> None:
     console = yaml.safe_load(COMPOSE.replace("${CONSOLE_PORT:-7480}", "8000"))["services"]["console"]
     assert "0.0.0.0:8000" in console["command"]
+    assert console["environment"]["HOLDFAST_INSECURE"] == "true"
     assert console["ports"] == ["127.0.0.1:8000:8000"]
     assert "127.0.0.1:8000/" in console["healthcheck"]["test"][-1]

@@ -2,13 +2,13 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
-  # For TLS and permissions, name ../secure instead.
-  - ../../kubernetes
+  # This needs two Secrets. To do without TLS and permissions, name ../insecure instead.
+  - ../secure
 components:
   # - ../monitoring
   # - ../network-policy
-  # With ../secure, name ../secure-backup instead.
-  # - ../backup
+  # With ../insecure, name ../backup instead.
+  # - ../secure-backup
 images:
   - { name: holdfast, newName: registry.example.com/holdfast, newTag: 2.0.0 }
 replicas:

@@ -317,7 +317,7 @@ async def test_peer_port_in_use(tmp_path: Path) -> None:
 
 async def test_address_that_is_not_ours(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="cannot listen on"):
-        await Broker(make(listen="203.0.113.1:0", data_dir=tmp_path)).start()
+        await Broker(make(listen="203.0.113.1:0", insecure=True, data_dir=tmp_path)).start()
 
 
 # -- a full disk -----------------------------------------------------------------

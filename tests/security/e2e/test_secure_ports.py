@@ -261,7 +261,9 @@ async def test_the_doctor_sees_the_share_of_one_port(tmp_path: Path, monkeypatch
 async def test_a_listen_address_of_another_machine_is_refused(tmp_path: Path) -> None:
     files = tls(tmp_path / "tls", AUTHORITY.issue_broker("n1"))
     with pytest.raises(ConfigurationError, match=r"cannot listen on 203\.0\.113\.1"):
-        await Broker(make(listen="203.0.113.1:0", data_dir=tmp_path / "data", tls=files)).start()
+        await Broker(
+            make(listen="203.0.113.1:0", insecure=True, data_dir=tmp_path / "data", tls=files)
+        ).start()
 
 
 async def test_bad_files_keep_a_broker_from_starting(tmp_path: Path) -> None:
