@@ -32,3 +32,6 @@ ACCEPTED: dict[str, Accepted] = {
 ACCEPTED["tests/groups/test_former_position.py::test_with_old_brokers_the_former_offsets_are_printed"] = (
     Accepted("correction", "Brokers and clients of 2.0 refuse such a broker", "needs release 0.9")
 )
+ACCEPTED["tests/tasks/e2e/test_django_projects.py::test_a_worker_of_one_queue_runs_no_relay[sqlite]"] = (
+    Accepted("correction", "Workers with `--queue` now run the relay too", "unsent")
+)

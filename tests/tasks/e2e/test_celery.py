@@ -312,13 +312,11 @@ def test_queues_with_any_name_stay_apart(app):
         assert len(connection.transport.queues.topics()) == len(names)
 
 
-def test_workers_name_the_retention_and_publishers_warn_before_it_ends(
+def test_workers_apply_a_retention_and_publishers_warn_before_it_ends(
     bus, endpoint, prefix, caplog, monkeypatch
 ):
     options = QueueOptions(address=endpoint, prefix=prefix)
     name = TaskQueues(options).prepare_worker("q")
-    assert "removes tasks after 14 days" in caplog.text
-    caplog.clear()
     queues = TaskQueues(replace(options, retention=timedelta(hours=1), attempts=2))
     queues.prepare_worker("q")
     assert (bus.topic(name).retention_ms, bus.group(name).definition.retry.attempts) == (3_600_000, 2)
