@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
+import re
 from contextlib import suppress
 from types import SimpleNamespace
 
@@ -15,6 +17,7 @@ from holdfast.backup_format.catalog import Catalog, point_name
 from holdfast.backup_format.needs import newest_restorable, referenced
 from holdfast.backup_format.segments import read_tables
 from holdfast.chaos.memory_target import MemoryTarget
+from holdfast.cli.run import run
 from holdfast.client.calls import backup_taking
 from holdfast.errors import StorageError
 from holdfast.storage import journal, snapshot
@@ -150,16 +153,24 @@ async def test_status_does_not_take_an_older_point_for_the_newest(old):
 
 
 @pytest.mark.parametrize("folder", ["log", "points"])
-async def test_a_restore_warns_if_it_falls_back_to_an_older_point(old, folder, caplog):
+async def test_a_restore_takes_an_older_point_only_if_told_to(old, folder, tmp_path, capsys):
     restored(old.target, None)
-    assert "goes back" not in caplog.text
     *_, before, newest = Catalog(old.target).points
     if folder == "log":
         del old.target.files[newest.log[-1].name]
     else:
         old.target.files[point_name(newest.index)] = b"damaged"
-    assert restored(old.target, None) == restored(old.target, before.index)
-    assert caplog.text.count(f"goes back to log index {before.index} ") == 1
+    with pytest.raises(StorageError, match=f"index={before.index}"):
+        restored(old.target, None)
+    for name, content in old.target.files.items():
+        (file := tmp_path / "copy" / name).parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(content)
+    restore = ["restore", str(tmp_path / "copy"), "--data-dir", str(tmp_path / "new")]
+    assert await asyncio.to_thread(run, restore) == 1
+    assert not (tmp_path / "new").exists()
+    option = re.search(r"--index\s+\d+", capsys.readouterr().err)[0].split()
+    assert await asyncio.to_thread(run, restore + option) == 0
+    assert f"holds log index {before.index}," in capsys.readouterr().out
 
 
 async def test_older_tables_do_not_rely_on_the_file_of_a_repair(tmp_path, monkeypatch):
