@@ -163,10 +163,18 @@ def test_new_questions_are_asked_only_in_a_terminal_and_only_if_needed(shop):
     assert "stay skipped" in shop("group update idle --where none", answer=True).questions[0]
     dropped = shop("group update idle --topic copies", answer=False).err
     assert "leaves 7 unsettled records in topics that the group no longer reads" in dropped
-    assert "the test ends here" in shop("consume orders -g billing", status=1).err
-    assert not shop("consume copies -g idle", answer=False, status=1).questions
     assert "redrives 1 dead letter" in shop("dead-letter redrive dead --key k2", answer=False).err
     assert "add --yes" in shop("group seek idle --to latest", status=USAGE).err
+
+
+@pytest.mark.usefixtures("_stopped_after_the_question")
+def test_consume_takes_no_records_of_running_or_stopped_workers_unasked(shop):
+    for group in ("billing", "idle"):
+        assert "add --yes" in shop(f"consume orders -g {group}", status=USAGE).err
+        assert "the test ends here" in shop(f"consume orders -g {group} --yes", status=1).err
+    (question,) = shop("consume orders -g idle", answer=False, status=1).questions
+    assert "takes 7 waiting records and all later ones from the workers of group idle" in question
+    assert "the test ends here" in shop("consume orders -g new", status=1).err
 
 
 def test_the_removal_of_a_filter_gives_no_advice_to_correct_it(shop):

@@ -177,7 +177,7 @@ def test_errors_are_one_clear_line(holdfast: Holdfast, arguments: list[str], mes
 @pytest.mark.release
 def test_a_defined_group_is_consumed_as_a_member(holdfast: Holdfast) -> None:
     def values(*options: str) -> list[str]:
-        out = holdfast("consume", "paid", "-g", "ledger", "--json", *options).stdout
+        out = holdfast("consume", "paid", "-g", "ledger", "-y", "--json", *options).stdout
         return [json.loads(line)["value"] for line in out.splitlines()]
 
     holdfast("topic", "create", "paid")
@@ -190,13 +190,13 @@ def test_a_defined_group_is_consumed_as_a_member(holdfast: Holdfast) -> None:
     assert (made["definition"]["ordering"], made["definition"]["attempts"]) == ("key", 5)
     assert made["definition"]["dead_letter"] == "paid.dead"
     assert values("--limit", "1") == ["c"], "a defined group is joined without being told so"
-    other = holdfast("consume", "paid", "-g", "ledger", "--ordering", "none", status=1).stderr
+    other = holdfast("consume", "paid", "-g", "ledger", "-y", "--ordering", "none", status=1).stderr
     assert "GROUP_CONFLICT" in other
-    other = holdfast("consume", "paid.dead", "-g", "ledger", status=1).stderr
+    other = holdfast("consume", "paid.dead", "-g", "ledger", "-y", status=1).stderr
     assert "reads paid; name these" in other
     assert values("--idle", "2") == ["d", "e"]
     holdfast("group", "create", "exact", "-t", "paid", "--semantics", "exactly-once")
-    assert "settled by transactions" in holdfast("consume", "paid", "-g", "exact", status=1).stderr
+    assert "settled by transactions" in holdfast("consume", "paid", "-g", "exact", "-y", status=1).stderr
 
 
 #: A script that is run without a terminal has what it puts in the background ignore Ctrl-C.
@@ -227,18 +227,19 @@ def test_consume_works_with_an_at_most_once_group(holdfast: Holdfast) -> None:
     holdfast("topic", "create", "ticks")
     holdfast("publish", "ticks", "a", "b")
     holdfast("group", "create", "screen", "-t", "ticks", "--semantics", "at-most-once", "--ordering", "none")
-    done = holdfast("consume", "ticks", "-g", "screen", "--idle", "2", "--json")
+    done = holdfast("consume", "ticks", "-g", "screen", "-y", "--idle", "2", "--json")
     assert [json.loads(line)["value"] for line in done.stdout.splitlines()] == ["a", "b"]
-    assert done.stderr == ""
+    (note,) = done.stderr.splitlines()
+    assert "takes 2 waiting records" in note
     assert "are lost if a member fails" in holdfast("group", "describe", "screen").stdout
 
     holdfast("publish", "ticks", *map(str, range(250)))
-    values = holdfast("consume", "ticks", "-g", "screen", "--limit", "2", "--json").stdout
+    values = holdfast("consume", "ticks", "-g", "screen", "-y", "--limit", "2", "--json").stdout
     assert [json.loads(line)["value"] for line in values.splitlines()] == ["0", "1"]
     assert _json(holdfast, "lag", "screen")["lags"][0]["records"] == 248, (
         "no more was settled than was printed"
     )
-    values = holdfast("consume", "ticks", "-g", "screen", "--idle", "2", "--json").stdout
+    values = holdfast("consume", "ticks", "-g", "screen", "-y", "--idle", "2", "--json").stdout
     assert [json.loads(line)["value"] for line in values.splitlines()] == [str(n) for n in range(2, 250)]
 
 
@@ -249,7 +250,7 @@ def test_consume_reports_a_paused_partition(holdfast: Holdfast, endpoint: str) -
     with connect_sync(endpoint) as bus, bus.join("waiting", GroupDefinition(topics=["stuck"])) as member:
         next(iter(member)).park(error="not now")
         member.settled()
-    done = holdfast("consume", "stuck", "-g", "waiting", "--idle", "2")
+    done = holdfast("consume", "stuck", "-g", "waiting", "-y", "--idle", "2")
     assert done.stdout == ""
-    (line,) = done.stderr.splitlines()
+    _, line = done.stderr.splitlines()
     assert line.startswith("holdfast: stuck[0] is paused: offset 0 is parked")

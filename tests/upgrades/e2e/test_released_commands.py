@@ -56,7 +56,7 @@ SCRIPT = """
 0 dead-letter list jobs.dead
 0 dead-letter redrive jobs.dead --yes
 0 dead-letter discard jobs.dead --yes
-0 consume orders --group billing --limit 2
+0 consume orders --group billing --limit 2 --yes
 0 group update billing --ack-timeout 1m
 0 group list --lag
 0 group describe billing
