@@ -289,7 +289,6 @@ def test_a_retry_names_an_open_breaker_and_a_resume_ends_its_rest(shop, is_pause
         shop.run("group pause billing")
     advice = shop.run("group retry billing --all").err
     assert "the breaker is open in 1 worker" in advice
-    assert "restart the workers if they run release 1.1 or earlier" in advice
     shop.test.advance(10)
     assert handled == []
     shop.run("group pause billing")

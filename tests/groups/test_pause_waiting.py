@@ -1,4 +1,4 @@
-"""A wait for a pause ends only after the last call, also if the leader changes meanwhile."""
+"""A wait for a pause ends only after the last call, and no repeat of a request undoes a later one."""
 
 import asyncio
 from contextlib import closing
@@ -7,9 +7,16 @@ from dataclasses import replace
 import pytest
 
 from holdfast import GroupDefinition
+from holdfast.client.transport.endpoint import Endpoint, rpc_failure
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import DeadlineExceededError, FailedPreconditionError, UnavailableError
+from holdfast.errors import (
+    DeadlineExceededError,
+    FailedPreconditionError,
+    OutcomeUnknownError,
+    UnavailableError,
+)
 from holdfast.testing import TestBus
+from holdfast.v1.methods import Groups
 from tests.support.sim_stage import OPTIONS, Stage
 
 PATIENT = replace(OPTIONS, timeout=30.0)
@@ -253,3 +260,61 @@ async def test_a_test_bus_settles_while_a_retry_of_a_paused_group_is_due():
         await bus.resume_group("g")
         await bus.settle()
         assert bus.attempts("g") == [1, 2]
+
+
+def lose_first_answer(monkeypatch, meanwhile=None, *, arrives=True):
+    unary, lost = Endpoint.unary, []
+
+    async def lossy(endpoint, method, request, timeout):
+        if method is not Groups.PauseGroup or lost:
+            return await unary(endpoint, method, request, timeout)
+        lost.append(request)
+        if arrives:
+            await unary(endpoint, method, request, timeout)
+        if meanwhile:
+            await meanwhile()
+        raise rpc_failure("the connection has broken")
+
+    monkeypatch.setattr(Endpoint, "unary", lossy)
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+@pytest.mark.parametrize("pauses", [True, False])
+def test_the_later_request_of_somebody_else_stands(monkeypatch, pauses, arrives):
+    async def story(stage, bus):
+        own, other = (bus.pause_group, bus.resume_group) if pauses else (bus.resume_group, bus.pause_group)
+        await other("g")
+        lose_first_answer(monkeypatch, lambda: other("g"), arrives=arrives)
+        with pytest.raises(OutcomeUnknownError, match="holdfast changes group:g"):
+            await own("g")
+        assert ((await bus.group("g")).paused_at is None) == pauses
+
+    play(story)
+
+
+def test_a_lost_answer_alone_fails_nothing(monkeypatch):
+    async def story(stage, bus):
+        lose_first_answer(monkeypatch)
+        assert (await bus.pause_group("g", wait=True)).paused_at
+        lose_first_answer(monkeypatch)
+        assert (await bus.resume_group("g")).paused_at is None
+
+    play(story)
+
+
+def test_a_broker_that_has_died_before_the_call_fails_nothing():
+    async def story(stage, bus):
+        kill_leader(stage)
+        await asyncio.sleep(0.01)
+        assert (await bus.pause_group("g")).paused_at
+
+    play(story)
+
+
+def test_the_command_leaves_a_later_pause_alone(commands, monkeypatch):
+    commands.bus.create_topic("t")
+    commands.bus.create_group("g", GroupDefinition(topics="t"))
+    commands("group pause g")
+    lose_first_answer(monkeypatch, lambda: commands.bus._client.pause_group("g"))
+    assert "somebody has paused the group since" in commands("group resume g", status=1).err
+    assert commands.bus.group("g").paused_at
