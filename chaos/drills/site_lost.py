@@ -69,7 +69,7 @@ class SiteLost(Drill):
             async with holdfast.connect(west[0].endpoint, discover=False) as judge:
                 for promise, detail in await clients.judge(judge):
                     scene.require(False, promise, detail)
-                kept = [record.value async for record in judge.replay("marks")]
+                kept = [record.value async for record in judge.replay("marks", linearizable=False)]
                 scene.require(kept == [b"kept"], _LOSES, f"the other standby has {kept}")
             await _check_export(scene, leader)
             scene.facts["acked_after_promotion"] = len(clients.acked)

@@ -132,7 +132,7 @@ async def letters(bus: holdfast.Client) -> list[DeadLetter]:
 async def redriven(bus: holdfast.Client) -> list[Redriven]:
     """All that was published again, as its headers say."""
     found = []
-    async for record in bus.replay(FEED, linearizable=True):
+    async for record in bus.replay(FEED, skip_redriven=False, linearizable=True):
         said = dict(record.headers)
         if REDRIVE_COUNT in said:
             found.append(

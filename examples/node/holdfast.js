@@ -99,13 +99,23 @@ async function work(address, topic, group, count) {
   return { done: [...done], retried };
 }
 
+// A redrive appends a copy whose headers name the original. Keep the copy only if the original is gone.
+function withoutRepeats(records, topic) {
+  const stored = new Set(records.map((record) => `${topic}/${record.partition ?? 0}/${record.offset ?? 0}`));
+  return records.filter((record) => {
+    const header = (name) => record.headers?.find((each) => each.name === `holdfast-${name}`)?.value.toString();
+    const original = ['topic', 'partition', 'offset'].map((part) => header(`redrive-${part}`)).join('/');
+    return header('dead-topic') !== undefined || !stored.has(original);
+  });
+}
+
 function replay(bus, topic) {
   return new Promise((resolve, reject) => {
     const records = [];
-    const stream = bus.Replay({ topic, start: { earliest: true } }, deadline());
+    const stream = bus.Replay({ topic, start: { earliest: true }, linearizable: true }, deadline());
     stream.on('error', reject);
     stream.on('data', (message) => records.push(...message.records));
-    stream.on('end', () => resolve(records));
+    stream.on('end', () => resolve(withoutRepeats(records, topic)));
   });
 }
 

@@ -53,7 +53,8 @@ async def test_a_table_keeps_the_newer_value(bus):
 async def test_a_replay_can_leave_out_all_that_repeats_an_event(bus):
     await bus.redrive_dead_letters("shop.dead")
     await take(bus, "mail", reject=[b"old"])
-    assert await read(bus, "shop.*") == [b"old", b"new", b"old", b"old", b"old"]
+    assert await read(bus, "shop.*") == [b"old", b"new", b"old", b"old"]
+    assert len(await read(bus, "shop.*", skip_redriven=False)) == 5
     assert await read(bus, "shop.*", skip_redriven=True) == [b"old", b"new"]
     for letters in ("shop.dead", "*.dead"):
         assert await read(bus, letters, skip_redriven=True) == [b"old", b"old"]

@@ -42,7 +42,7 @@ async def send(bus, wanted):
 
 
 async def numbers(bus, topic):
-    return [json.loads(each.value)["n"] async for each in bus.replay(topic, linearizable=True)]
+    return [json.loads(each.value)["n"] async for each in bus.replay(topic, skip_redriven=False)]
 
 
 async def test_a_repeated_request_gets_the_same_answer_and_one_change_with_window_and_counts(bus):

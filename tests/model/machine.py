@@ -420,8 +420,13 @@ class Shop(RuleBasedStateMachine):
 
     # Steps that only look
 
-    @step(topic=sources, window=windows, where=st.just("") | conditions, skip_redriven=st.booleans())
-    async def read(self, topic, window=EVERYTHING, where="", skip_redriven=False):
+    @step(
+        topic=sources,
+        window=windows,
+        where=st.just("") | conditions,
+        skip_redriven=one_of(None, None, False, True),
+    )
+    async def read(self, topic, window=EVERYTHING, where="", skip_redriven=None):
         """Read one window by a replay, an export, HTTP and a merged replay."""
         window, start, end = self._window(*window)
         options = {"start": start, "end": end, "where": where or None, "skip_redriven": skip_redriven}

@@ -159,7 +159,7 @@ async def http(system, topic, **options):
     query = {
         name: value.isoformat() if isinstance(value, datetime) else str(value)
         for name, value in options.items()
-        if value
+        if value is not None
     }
     found, missed, page = [], 0, {"more": True}
     while page["more"]:

@@ -53,6 +53,11 @@ class Record:
     def is_nested_letter(self):
         return self.topic in LETTERS and self.original.topic in LETTERS
 
+    @property
+    def first(self):
+        """Return the record that a redriven copy repeats, however often it has been redriven."""
+        return self.original.first if self.addressee else self
+
     def copy(self, addressee=""):
         return Record(self.event, self.key, self.value, self.day, original=self, addressee=addressee)
 
@@ -271,6 +276,8 @@ class Model:
 
     def read(self, topics, window, where, skip_redriven):
         found = [each for each in self.stored(*topics) if each in window and judge(where, each) == "match"]
+        if skip_redriven is None:
+            return [each for each in found if not each.addressee or each.first.removed]
         return [each for each in found if not (skip_redriven and each.addressee)]
 
     def lacks(self, topics, window):

@@ -296,3 +296,17 @@ def test_an_erase_removes_only_the_dead_letters_of_its_topics():
         assert [each.original.topic for each in shop.model.stored("shop.dead") if each.key == "a"] == [PRICES]
         shop.redrive()
         shop.read(ORDERS)
+
+
+def test_readers_get_a_copy_only_after_its_original_has_expired():
+    with started(orders=[(key, LARGE, 1) for key in "ab"]) as shop:
+        shop.consume("join", {"a": "reject"})
+        shop.publish(ORDERS, [("c", LARGE, 1)])
+        shop.redrive()
+        shop.read(ORDERS)
+        shop.read(ORDERS, skip_redriven=False)
+        shop.expire(ORDERS, 1)
+        assert "a" in [
+            each.key for each in shop.model.stored(ORDERS) if each.addressee and each.first.removed
+        ]
+        shop.read(ORDERS)

@@ -122,7 +122,7 @@ async def test_a_replica_that_lags_is_waited_for_and_a_wrong_offset_is_not() -> 
 
         log = cluster.topics["t"].logs[0]
         hidden: list[bytes] = []
-        records = bus.replay("t", partitions=[0])
+        records = bus.replay("t", partitions=[0], linearizable=False)
         cluster.replay_faults.append(1)
         await anext(records)
         hidden, log[:] = log[5:], log[:5]

@@ -54,7 +54,7 @@ async def bus(client, test):
 
 
 async def read(bus, topic):
-    return [record.value async for record in bus.replay(topic)]
+    return [record.value async for record in bus.replay(topic, skip_redriven=False)]
 
 
 @pytest.mark.parametrize("keyed", [False, True])

@@ -68,7 +68,11 @@ class Cutter(Actor):
         for endpoint in self.rng.choices(self.front.endpoints, k=2):
             async with self.client(endpoints=[endpoint]) as reader:
                 records = reader.replay(
-                    topics, start=start.text if start else "earliest", end=end.text, timeout=2.0
+                    topics,
+                    start=start.text if start else "earliest",
+                    end=end.text,
+                    linearizable=False,
+                    timeout=2.0,
                 )
                 seen = [
                     Seen(each.topic, each.partition, each.offset, each.value.decode())

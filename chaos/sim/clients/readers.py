@@ -83,6 +83,7 @@ class Replayer(Actor):
                 start="earliest" if isinstance(start, str) else start,
                 end=stop,
                 partitions=[partition],
+                skip_redriven=False,
                 linearizable=read.linearizable,
                 timeout=4.0,
             ):

@@ -188,7 +188,9 @@ class Diverged(SiteLoss):
         async def read() -> bool:
             with suppress(HoldfastError):
                 async with process.client(_IMPATIENT, endpoints=[address_of(node.node_id)]) as bus:
-                    return bool([record async for record in bus.replay(_TOPIC, timeout=0.3)])
+                    return bool(
+                        [record async for record in bus.replay(_TOPIC, linearizable=False, timeout=0.3)]
+                    )
             return False
 
         task = process.loop.create_task(read())

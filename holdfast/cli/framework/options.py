@@ -90,6 +90,14 @@ End = Annotated[
 Limit = Annotated[
     int | None, typer.Option("--limit", "-n", min=1, metavar="N", help="The maximum number of records.")
 ]
+SkipRedriven = Annotated[
+    bool | None,
+    typer.Option(
+        "--skip-redriven/--with-redriven",
+        help="Leave out all copies that redrives published, or none. By default, a copy is left out if the "
+        "topic still holds its original.",
+    ),
+]
 StopAfter = Annotated[
     int | None, typer.Option("--limit", "-n", min=1, metavar="N", help="Stop after this many records.")
 ]

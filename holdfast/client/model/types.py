@@ -285,6 +285,7 @@ class Batch:
         "_pick",
         "append_time_us",
         "bookmark_after",
+        "may_have_copies",
         "offsets",
         "partition",
         "topic",
@@ -309,6 +310,8 @@ class Batch:
         self._columns = columns
         self._pick = pick
         self.bookmark_after: BookmarkAfter | None = None
+        # A replay clears this for most batches, so that nobody decodes their headers to find redriven copies.
+        self.may_have_copies = True
         self.offsets: Sequence[int]
         if isinstance(pick, range):
             self.offsets = range(base_offset + pick.start, base_offset + pick.stop)
@@ -391,7 +394,7 @@ class Batch:
         base_offset = self.offsets[0] - self._pick[0] if self._pick else 0
         pick = [self._pick[index] for index in indexes]
         chosen = Batch(self.topic, self.partition, base_offset, self._append_times, self._columns, pick)
-        chosen.bookmark_after = self.bookmark_after
+        chosen.bookmark_after, chosen.may_have_copies = self.bookmark_after, self.may_have_copies
         return chosen
 
     def by_append_time(self) -> Iterator[Batch]:
@@ -405,7 +408,7 @@ class Batch:
             part = Batch(
                 self.topic, self.partition, base_offset, times[first], self._columns, pick[first:end]
             )
-            part.bookmark_after, first = self.bookmark_after, end
+            part.bookmark_after, part.may_have_copies, first = self.bookmark_after, self.may_have_copies, end
             yield part
 
     def __iter__(self) -> Iterator[Record]:

@@ -85,7 +85,7 @@ def redrive_first(bus, topic):
         next(iter(member)).reject()
     next(bus.replay(dead, follow=True))
     bus.redrive_dead_letters(dead, force=True)
-    assert list(bus.replay(topic))[-1].redriven
+    assert list(bus.replay(topic, skip_redriven=False))[-1].redriven
 
 
 def values(table):
@@ -288,11 +288,13 @@ def test_parquet_holds_the_replay_in_bounded_row_groups(bus, topic, endpoint, tm
     bus.publish(topic, b"")
     redrive_first(bus, topic)
     export = ["export", topic, "--endpoint", endpoint]
-    assert run([*export, "--format", "Parquet", "-f", str(tmp_path / "a.parquet")]) == 0
-    assert "1 redriven record" in capsys.readouterr().err
+    for more, count in ([], 2), (["--with-redriven"], 3):
+        (tmp_path / "a.parquet").unlink(missing_ok=True)
+        assert run([*export, *more, "--format", "Parquet", "-f", str(tmp_path / "a.parquet")]) == 0
+        assert f"exported {count} records" in capsys.readouterr().err
     with ParquetFile(tmp_path / "a.parquet") as file:
         assert file.num_row_groups == 2
-        for row, record in zip(file.read().to_pylist(), bus.replay(topic), strict=True):
+        for row, record in zip(file.read().to_pylist(), bus.replay(topic, skip_redriven=False), strict=True):
             assert [tuple(each.values()) for each in row.pop("headers")] == list(record.headers)
             assert row == {name: getattr(record, name) for name in row}
 

@@ -184,8 +184,12 @@ async def test_a_rebuild_and_a_replay_count_a_redriven_record_once(endpoint):
         async with client.join("total") as member:
             records = aiter(member)
             assert [(await anext(records)).offset for _ in range(2)] == [0, 2]
-        assert [record.redriven async for record in client.replay("orders")] == [False, True, False]
-        assert [record.offset async for record in client.replay("orders", skip_redriven=True)] == [0, 2]
+        assert [it.redriven async for it in client.replay("orders", skip_redriven=False)] == [
+            False,
+            True,
+            False,
+        ]
+        assert [record.offset async for record in client.replay("orders")] == [0, 2]
 
 
 def test_an_import_from_a_pipe_publishes_everything_or_nothing(bus, command, export, tmp_path, monkeypatch):
@@ -208,7 +212,7 @@ def test_an_import_from_a_pipe_publishes_everything_or_nothing(bus, command, exp
     assert list(values.values()) == [[b"1", b"2"]] * len(KEYS)
 
 
-def test_an_export_names_redriven_copies_and_delayed_records(bus, command, tmp_path):
+def test_an_export_leaves_out_redriven_copies_and_names_delayed_records(bus, command, tmp_path):
     for topic in ("sales", "sales.dead"):
         bus.create_topic(topic)
     bus.publish("sales", b"hard")
@@ -216,9 +220,9 @@ def test_an_export_names_redriven_copies_and_delayed_records(bus, command, tmp_p
     (got,) = bus.receive("till", wait=20, definition=definition)
     bus.settle(nacks=[holdfast.Nack(got.token, "a bug", "reject")])
     assert bus.redrive_dead_letters("sales.dead").redriven == 1
-    said = command("export sales --file all")
-    assert ("has 1 redriven record" in said, "delayed" in said) == (True, False)
+    said = command("export sales --file all --with-redriven")
+    assert "delayed" not in said
     bus.publish_later("sales", b"later", delay=3600)
-    said = command("export sales --file once --skip-redriven")
-    assert ("redriven" in said, "lacks the delayed records" in said) == (False, True)
+    said = command("export sales --file once")
+    assert "lacks the delayed records" in said
     assert [len((tmp_path / name).read_text().splitlines()) for name in ("all", "once")] == [2, 1]

@@ -78,7 +78,10 @@ async def test_a_forged_dead_letter_is_not_redriven_without_publish(tmp_path):
         result = await forger.redrive_dead_letters("dead")
         assert (result.redriven, result.refused) == (1, 2)
         assert "forger may not publish to pay" in str(result.last_error)
-        assert [record.value async for record in cluster.admin.replay("pay")] == [b"card", b"card"]
+        assert [record.value async for record in cluster.admin.replay("pay", skip_redriven=False)] == [
+            b"card",
+            b"card",
+        ]
 
 
 async def test_the_letters_of_a_route_are_redriven_without_publish_on_its_source(tmp_path):

@@ -1,0 +1,110 @@
+"""By default, a replay gives each event once, and is complete or fails."""
+
+import json
+
+import pytest
+
+from holdfast import Client, GroupDefinition, Nack
+from holdfast.client.consuming import originals
+from holdfast.errors import NoLeaderError
+from holdfast.integrations.arrow import scan
+from holdfast.rpc.services.consume.replay import ReplayService
+from tests.model.reference import ORDERS
+from tests.model.test_sequences import started
+
+
+@pytest.fixture
+def shop(commands):
+    """The payments 1 to 3 are stored, and 2 and 3 have become dead letters an hour later."""
+    bus = commands.bus
+    for topic in ("payments", "dead", "other"):
+        bus.create_topic(topic, partitions=1)
+    bus.create_group("g", GroupDefinition(topics="payments", dead_letter="dead", ordering="none"))
+    bus.publish_many("payments", ["1", "2"])
+    commands.test.advance("1h")
+    bus.publish("payments", "3")
+    first, *failed = (each.token for each in bus.receive("g", 3))
+    bus.settle([first], nacks=[Nack(each, kind="reject") for each in failed])
+    return commands
+
+
+def read(shop, topic="payments", **options):
+    return "".join(each.value.decode() for each in shop.bus.replay(topic, **options))
+
+
+def printed(shop, line):
+    return "".join(json.loads(row)["value"] for row in shop(line).out.splitlines())
+
+
+def test_every_reader_leaves_out_a_copy_whose_original_is_stored(shop):
+    shop.bus.redrive_dead_letters("dead")
+    assert read(shop) == read(shop, ["payments"]) == printed(shop, "export payments") == "123"
+    assert printed(shop, "replay payments --json") == "123"
+    assert printed(shop, "replay payments --last 2 --json") == "23"
+    assert read(shop, skip_redriven=False) == printed(shop, "export payments --with-redriven") == "12323"
+    assert read(shop, "dead") == "23"
+    assert read(shop, start=3) == ""
+
+
+def test_a_copy_stays_if_its_original_has_expired(shop):
+    shop.bus.redrive_dead_letters("dead")
+    shop.bus.change_topic("payments", retention="30m")
+    shop.test.advance("5m")
+    assert read(shop) == printed(shop, "export payments") == "32"
+    assert read(shop, skip_redriven=True) == "3"
+
+
+def test_a_copy_in_another_topic_stays_also_in_a_scan(shop):
+    pyarrow = pytest.importorskip("pyarrow")
+    shop.bus.redrive_dead_letters("dead", to="other")
+    assert read(shop, "other") == "23"
+    assert pyarrow.table(scan(shop.bus, "other"))["value"].to_pylist() == [b"2", b"3"]
+
+
+@pytest.mark.parametrize(("start", "expected"), [(0, "123"), (2, "323")])
+def test_after_an_import_only_the_same_record_counts_as_the_original(shop, tmp_path, start, expected):
+    shop.bus.redrive_dead_letters("dead")
+    shop(f"export payments --with-redriven --from {start} --file {tmp_path}/all")
+    shop(f"import other --file {tmp_path}/all")
+    assert read(shop, "other") == expected
+
+
+def test_only_a_batch_with_copies_costs_a_further_read(shop, monkeypatch):
+    calls, stored = [], originals._stored
+    monkeypatch.setattr(originals, "_stored", lambda *given: calls.append(given[-1]) or stored(*given))
+    shop.bus.publish("payments", "4", headers={"trace": "t"})
+    assert (read(shop), calls) == ("1234", [])
+    shop.bus.redrive_dead_letters("dead")
+    assert (read(shop), calls) == ("1234", [[1, 2]])
+
+
+async def without_leader(_, timeout, *, needed):
+    if needed:
+        raise NoLeaderError("no leader is known")
+    return False
+
+
+def test_without_a_leader_a_replay_with_an_end_fails_and_names_the_way_out(shop, monkeypatch):
+    def impatient(self, topic, read=Client.replay_batches, **options):
+        return read(self, topic, **options | {"timeout": 0.3})
+
+    monkeypatch.setattr(ReplayService, "_catch_up", without_leader)
+    monkeypatch.setattr(Client, "replay_batches", impatient)
+    for topic, options in ("payments", {}), ("pay*", {}), ("payments", {"follow": True, "end": "latest"}):
+        with pytest.raises(NoLeaderError, match="set `linearizable` to false"):
+            read(shop, topic, **options)
+    assert "--no-linearizable" in shop("replay payments", status=1).err
+    assert read(shop, linearizable=False) == "123"
+    assert printed(shop, "replay payments --no-linearizable --json") == "123"
+    assert printed(shop, "replay payments --follow --limit 3 --json") == "123"
+
+
+def test_without_a_leader_a_page_over_http_fails_unless_one_broker_is_enough(monkeypatch):
+    with started(orders=[("a", "1", 1)]) as model, monkeypatch.context() as patch:
+        system = model.system
+        patch.setattr(ReplayService, "_catch_up", without_leader)
+        path = f"/v1/topics/{ORDERS}/records"
+        refused = system.run(system.http.get(path))
+        assert (refused.status_code, "`linearizable` to false" in refused.text) == (503, True)
+        page = system.run(system.http.get(path, params={"linearizable": False})).json()
+        assert [each["key"] for each in page["records"]] == ["a"]
