@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 from enum import Enum
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 import pydantic
@@ -14,7 +14,7 @@ from holdfast import Retry, subscriber
 from holdfast.client.handlers.definition.shared_member import combine
 from holdfast.client.model.encoding import to_value
 from holdfast.client.model.payloads import decoder_for
-from holdfast.errors import GroupConflictError
+from holdfast.errors import GroupConflictError, InvalidArgumentError
 from holdfast.testing import TestBus
 
 
@@ -185,19 +185,29 @@ async def test_a_handler_gets_only_its_own_topics(test):
 
 
 @pytest.mark.parametrize(
-    ("kinds", "members", "warns"),
-    [
-        ([Paid, Cancelled, dict], 1, False),
-        ([Paid, Cancelled] * 2, 2, False),
-        ([Paid, Paid, Cancelled, Cancelled], 2, False),
-        ([dict, bytes], 2, True),
-        ([Paid, Paid | Cancelled], 2, True),
-        ([Paid, Cancelled, Paid], 2, True),
-    ],
+    ("kinds", "members"),
+    [([Paid, Cancelled, dict], 1), ([Paid, Cancelled] * 2, 2), ([Paid, Paid, Cancelled, Cancelled], 2)],
 )
-def test_members_that_take_each_others_records_are_reported(kinds, members, warns, caplog):
+def test_members_with_the_same_handlers_may_share_records(kinds, members):
     assert len(combine([taking(kind) for kind in kinds])) == members
-    assert ("take each other's records" in caplog.text) == warns
+
+
+@pytest.mark.parametrize("kinds", [[dict, bytes], [Paid, Paid | Cancelled], [Paid, Cancelled, Paid]])
+def test_members_that_would_take_each_others_records_are_refused(kinds):
+    with pytest.raises(GroupConflictError, match=r"take each other's records.*separate groups"):
+        combine([taking(kind) for kind in kinds])
+
+
+async def test_a_test_bus_refuses_two_functions_for_the_same_records(bus):
+    @bus.subscriber("orders", group="shop")
+    async def bill(order: dict): ...
+
+    @bus.subscriber("orders", group="shop")
+    async def mail(order: dict): ...
+
+    with pytest.raises(GroupConflictError, match=r"bill and .*mail would take"):
+        async with TestBus(bus) as test:
+            await test.settle()
 
 
 def test_differing_options_are_reported(caplog):
@@ -215,13 +225,39 @@ def test_an_alias_is_decoded_like_its_type(kind, value):
     assert decoder_for(alias)(to_value(value)) == decoder_for(alias | None)(to_value(value)) == value
 
 
-def test_a_union_of_lookalikes_gets_a_warning(caplog):
-    decoder_for(Paid | Cancelled)
-    assert not caplog.text
-    decoder_for(
-        pydantic.create_model("In", cents=(int, ...)) | pydantic.create_model("Out", cents=(int, ...))
-    )
-    assert "In and Out have the same fields" in caplog.text
+def model(name, **fields):
+    return pydantic.create_model(name, **{key: (it, ...) for key, it in fields.items()})
+
+
+In, Out = model("In", cents=int), model("Out", cents=int)
+Noted = pydantic.create_model("Noted", cents=(int, ...), note=(str, ""))
+
+
+@pytest.mark.parametrize(
+    "kind", [In | Out, Noted | Out, list[In | Out], model("Envelope", events=list[In | Out] | None)]
+)
+def test_a_union_whose_members_cannot_be_told_apart_is_refused(kind, bus):
+    with pytest.raises(InvalidArgumentError, match=r"cannot tell \w+ from Out; give each a tag"):
+        taking(kind)
+    with pytest.raises(InvalidArgumentError, match="cannot tell"):
+        decoder_for(kind)
+
+
+@pytest.mark.parametrize(
+    "other", [Noted(cents=1), model("Text", cents=str)(cents="1"), model("N", n=int)(n=1)]
+)
+def test_a_union_without_tags_is_taken_if_each_member_comes_back(other):
+    decode = decoder_for(In | type(other))
+    assert [decode(to_value(each)) for each in (In(cents=1), other)] == [In(cents=1), other]
+
+
+def test_a_union_with_a_discriminator_is_taken():
+    by_sign = pydantic.Discriminator(lambda value: "in" if value["cents"] > 0 else "out")
+    union = Annotated[In, pydantic.Tag("in")] | Annotated[Out, pydantic.Tag("out")]
+    assert decoder_for(Annotated[union, by_sign])(b'{"cents": -1}') == Out(cents=-1)
+    for field in ((Annotated[union, by_sign], ...), (union, pydantic.Field(discriminator=by_sign))):
+        envelope = pydantic.create_model("Envelope", event=field)
+        assert decoder_for(envelope)(b'{"event": {"cents": -1}}').event == Out(cents=-1)
 
 
 def test_a_secret_that_becomes_stars_gets_one_warning(caplog):

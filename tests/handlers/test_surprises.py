@@ -169,7 +169,6 @@ def test_another_programs_handler_is_warned_of_while_it_is_a_member(caplog, topi
 @pytest.mark.parametrize(
     "second",
     [
-        {"shop.book": "a", "shop.mail": "a"},
         {"shop.book": "b", "shop.mail": "a"},
         {"shop.mail": "b"},
         {"__main__.book": "a"},

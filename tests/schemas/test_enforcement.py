@@ -375,13 +375,13 @@ async def test_a_check_passes_deletions_to_a_function_as_a_replay_does(bus):
     assert (await bus.check_schema("latest", {"type": "object"})).deletions == 1
 
 
-def test_a_handler_warns_of_an_async_decoder(caplog):
+def test_a_handler_refuses_an_async_decoder():
     async def upgrade(value): ...
 
-    @subscriber("raw", group="billing", decode=upgrade)
     async def handle(order): ...
 
-    assert "group billing: decode= is async" in caplog.text
+    with pytest.raises(InvalidArgumentError, match=r"decode must be .* not async"):
+        subscriber("raw", group="billing", decode=upgrade)(handle)
 
 
 async def test_an_async_decoder_does_not_pass_a_check_unrun(bus):
