@@ -99,7 +99,7 @@ SCRIPT = """
 0 repartition move applied applied
 0 repartition status applied
 0 withdraw large --from earliest --to latest --save large.export --yes
-0 erase ada --topic orders --yes
+0 erase ada --topic orders --topic large --yes
 0 backup take backups
 0 backup list backups
 0 backup status backups
