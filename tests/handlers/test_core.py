@@ -10,7 +10,7 @@ import pytest
 from holdfast import Record
 from holdfast.client.handlers.definition.breaker import Breaker
 from holdfast.client.handlers.scheduling.core import CANCEL_GRACE, RunnerCore
-from holdfast.client.handlers.scheduling.job import Cancel, Leave, Pause, Resume, Settle, Warn
+from holdfast.client.handlers.scheduling.job import Cancel, Holds, Leave, Pause, Resume, Settle, Warn
 from holdfast.client.model.handler_errors import (
     ParkRecord,
     PayloadError,
@@ -218,13 +218,44 @@ def test_delivery_pauses_while_abandoned_calls_fill_every_slot() -> None:
 
 
 def test_a_task_that_ignores_its_cancellation_is_abandoned_after_a_grace_period() -> None:
-    runner = core(timeout=2.0, ordering="partition")
+    runner = core(timeout=2.0)
     (job,) = begun(runner.deliver([record(0)], 0.0))
     assert runner.tick(2.0) == [Cancel(job)]
     assert told(runner.tick(2.0 + CANCEL_GRACE - 0.01)) == []
     assert outcomes(runner.tick(2.0 + CANCEL_GRACE)) == [(0, "retry")]
     assert len(runner.calls) == 1
     assert begun(runner.deliver([record(0)], 9.0)), "its queue is free, and there is another slot"
+
+
+@pytest.mark.parametrize("threaded", [True, False])
+@pytest.mark.parametrize("ordering", ["key", "partition"])
+def test_a_queue_waits_for_a_call_that_outlives_its_timeout(ordering: str, threaded: bool) -> None:
+    runner = core(threaded=threaded, timeout=20.0, ordering=ordering)
+    (call,) = begun(runner.deliver([record(0, key=b"a"), record(1, key=b"a")], 0.0))
+    assert [*runner.tick(20.0), *runner.tick(20.0 + CANCEL_GRACE)] == [Cancel(call), Holds(call)]
+    (other,) = begun(runner.deliver([record(2, key=b"b", partition=1)], 30.0))
+    assert outcomes(runner.ended(other, None, 31.0)) == [(2, "ack")]
+    assert (runner.tick(39.9), call.is_hung) == ([], False)
+    assert (runner.tick(40.0), call.is_hung) == ([Holds(call)], True)
+    assert outcomes(runner.ended(call, None, 50.0)) == [(0, "retry"), (1, "release")]
+    assert runner.slots.abandoned == runner.slots.taken == 0
+
+
+def test_a_worker_whose_slots_all_hold_keys_gives_its_other_records_back() -> None:
+    runner = core(threaded=True, timeout=2.0, concurrency=1, ordering="key")
+    (call,) = begun(runner.deliver([record(0, key=b"a"), record(1, key=b"b")], 0.0))
+    out = runner.tick(2.0)
+    assert (outcomes(out), Pause() in out) == ([(1, "release")], True)
+    out = runner.ended(call, None, 3.0)
+    assert (outcomes(out), Resume(None) in out) == ([(0, "retry")], True)
+
+
+def test_a_stop_waits_for_a_call_that_holds_its_key_and_then_charges_its_attempt() -> None:
+    runner = core(threaded=True, timeout=2.0, ordering="key")
+    runner.deliver([record(0, key=b"a")], 0.0)
+    assert outcomes([*runner.tick(2.0), *runner.stop(3.0, 10.0), *runner.tick(12.9)]) == []
+    assert outcomes(runner.tick(13.0)) == [(0, "retry")]
+    assert (runner.left, runner.slots.abandoned) == (True, 1)
 
 
 # -- leases and hand-overs ---------------------------------------------------------------------

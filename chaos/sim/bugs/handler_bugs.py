@@ -22,7 +22,10 @@ from holdfast.client.model.verdict import Outcome, Verdict
 
 def _queue_freed_early() -> AbstractContextManager[None]:
     """A call that is told to end is given up then, and the next of its queue begun."""
-    return replaced(RunnerCore, "abandons_on_cancel", lambda *_: True)
+    return together(
+        replaced(RunnerCore, "_is_in_thread", lambda *_: True),
+        replaced(JobQueues, "has_order", lambda *_: False),
+    )
 
 
 def _stop_charges() -> AbstractContextManager[None]:

@@ -47,7 +47,7 @@ def runs(pid):
 
 
 @asynccontextmanager
-async def supervised(folder, program, *prefix):
+async def supervised(folder, program, *prefix, options=("--workers", "2")):
     """Yield a supervisor of two workers, and a function that waits for matches in its log."""
     (folder / "app.py").write_text(program)
     log = folder / "log"
@@ -58,7 +58,7 @@ async def supervised(folder, program, *prefix):
         )
 
     with log.open("w") as output:
-        command = [*prefix, sys.executable, "-m", "holdfast.cli", "run", "app:bus", "--workers", "2"]
+        command = [*prefix, sys.executable, "-m", "holdfast.cli", "run", "app:bus", *options]
         process = await asyncio.create_subprocess_exec(
             *command, "--health", "127.0.0.1:0", cwd=folder, stderr=output
         )
@@ -76,6 +76,34 @@ async def address():
         await bus.create_topic("jobs")
         await bus.publish("jobs", "first")
         yield address
+
+
+HANGING = """
+import logging, threading, holdfast
+from concurrent.futures import ThreadPoolExecutor
+bus = holdfast.{connect}({address!r})
+
+@bus.subscriber("jobs", group="work", timeout=1, concurrency=2)
+def work(job: str, record: holdfast.Record):
+    logging.info("%s began attempt %d", job, record.attempt)
+    if record.attempt == 1:
+        ThreadPoolExecutor().submit(threading.Event().wait).result()  # This also blocks the exit.
+"""
+
+
+@pytest.mark.parametrize(("connect", "workers"), [("connect", "1"), ("connect_sync", "2")])
+async def test_a_process_whose_thread_holds_a_key_for_too_long_is_replaced(
+    tmp_path, address, connect, workers
+):
+    program, options = (
+        HANGING.format(connect=connect, address=address),
+        ("--workers", workers, "--grace", "0.1"),
+    )
+    async with supervised(tmp_path, program, options=options) as (process, logged):
+        await logged(r"(?s)twice its timeout.*a new process replaces it.*first began attempt 2")
+        await logged(r"starting app:bus in process", int(workers) + 1)
+        process.terminate()
+        await process.wait()
 
 
 async def test_a_killed_worker_is_replaced_and_a_signal_to_all_processes_counts_once(tmp_path, address):
