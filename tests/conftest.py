@@ -59,6 +59,11 @@ def pytest_configure(config: pytest.Config) -> None:
         )
 
 
+def pytest_unconfigure() -> None:
+    """Keep the records that tests lose on purpose from failing the exit of pytest."""
+    pytest.MonkeyPatch().setattr("holdfast.client.process.unsent_at_exit.fail_exit", lambda: None)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     secure_mode.skip(config, items)
 

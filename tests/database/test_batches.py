@@ -133,6 +133,22 @@ async def test_a_single_call_that_rejects_rolls_back_and_its_redrive_runs(site, 
     assert (f"group {group}: the handler has rejected in[" in caplog.text) == (write != "none")
 
 
+@pytest.mark.parametrize("driver", ["psycopg_async"])
+async def test_a_refused_send_rolls_back_the_work_of_its_record(site):
+    def work(db, records, _):
+        book(db, records)
+        for record in records:
+            site.bus.send("missing" if record.value == b"c" else "out", record.value)
+
+    site.on_batches(work)
+    async with site.test_bus() as test:
+        test.create_topic("out")
+        await publish(site, test)
+        await test.advance(20)
+        assert names(test.records("dead")) == "c"
+    assert site.rows() == ["a1", "b1", "d1"]
+
+
 @on_postgres
 async def test_a_refused_commit_charges_only_its_record(site):
     def work(db, records, _):

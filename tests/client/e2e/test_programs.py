@@ -66,8 +66,57 @@ async def main():
         bus.send("lost", b"x")
 asyncio.run(main())
 """)
-    assert done.returncode == 0
+    assert done.returncode == 120
     assert "2000 records are not acknowledged and may be lost" in done.stderr
+
+
+LOSSES = {
+    "never closed": ("holdfast.connect_sync(A).send('missing', b'x')", 120),
+    "exit in the block": (
+        "with holdfast.connect_sync(A) as bus:\n    bus.send('missing', b'x')\n    sys.exit(0)",
+        120,
+    ),
+    "failed long ago": (
+        """
+async def main():
+    bus = await holdfast.connect(A).start()
+    bus.send("missing", b"x")
+    await asyncio.gather(bus.publish("missing", b"x"), return_exceptions=True)
+asyncio.run(main())""",
+        120,
+    ),
+    "child": (
+        """
+import multiprocessing
+def send():
+    holdfast.connect_sync(A).send("missing", b"x")
+child = multiprocessing.get_context("fork").Process(target=send)
+child.start()
+child.join()
+sys.exit(child.exitcode)""",
+        120,
+    ),
+    "caught": (
+        """
+bus = holdfast.connect_sync(A)
+bus.send("missing", b"x")
+try:
+    bus.flush()
+except holdfast.errors.UnknownTopicError:
+    pass""",
+        0,
+    ),
+}
+
+
+@pytest.mark.parametrize(("code", "status"), LOSSES.values(), ids=LOSSES)
+def test_a_program_fails_if_it_has_lost_a_sent_record_unawares(
+    program: Program, code: str, status: int
+) -> None:
+    done = program(f"import atexit\natexit.register(print, 'cleaned up')\n{code}")
+    assert (done.returncode, done.stdout) == (status, "cleaned up\n"), done.stderr
+    assert ("records of send() were lost" in done.stderr) == bool(status)
+    assert "Traceback" not in done.stderr
 
 
 @pytest.mark.release

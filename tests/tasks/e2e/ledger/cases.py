@@ -278,6 +278,13 @@ def test_a_rejection_rolls_back_so_that_the_redrive_runs(django_bus, caplog, rai
     assert len(re.findall(r"has rejected jobs\[\d\]@0, so the writes", caplog.text)) == (not raises)
 
 
+def test_a_refused_send_rolls_back(django_bus):
+    bus.create_topic("pages")
+    bus.set_schema("pages", {"type": "object"})
+    assert run_job(django_bus, lambda _: bus.send("pages", [])) == []
+    assert len(django_bus.dead_letters("dead")) == 1
+
+
 @pytest.mark.parametrize("flag", ["given_up", "lost"])
 @pytest.mark.parametrize(("looks", "rows"), [("before", ["first call"]), ("after", [])])
 def test_a_call_rolls_back_only_if_it_has_seen_its_end(django_bus, flag, looks, rows):
