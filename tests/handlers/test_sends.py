@@ -45,7 +45,7 @@ async def test_a_refused_send_makes_a_dead_letter_of_its_own_record_at_once(test
     assert (calls, len(test.records("pages"))) == ([0, 1, 2, 3], 3)
     [letter] = test.dead_letters("dead")
     assert letter.origin_offset == 1
-    assert letter.error.startswith("a send to topic pages was refused")
+    assert "a send to topic pages was refused" in str(letter.errors)
     await client.flush()  # The call has taken the error.
 
 

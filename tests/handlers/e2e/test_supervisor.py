@@ -106,6 +106,20 @@ async def test_a_process_whose_thread_holds_a_key_for_too_long_is_replaced(
         await process.wait()
 
 
+async def test_a_signal_cancels_the_replacement(tmp_path, address):
+    program = HANGING.format(connect="connect", address=address)
+    program = program.replace(
+        "ThreadPoolExecutor().submit(threading.Event().wait).result()", "threading.Event().wait()"
+    )
+    async with supervised(tmp_path, program, options=("--grace", "300")) as (process, logged):
+        await logged("a new process replaces it")
+        process.terminate()
+        await logged("received SIGTERM")
+        process.terminate()
+        assert await process.wait() == 0
+        assert len(await logged("starting app:bus")) == 1
+
+
 async def test_a_killed_worker_is_replaced_and_a_signal_to_all_processes_counts_once(tmp_path, address):
     async def ready():
         return (await http.get(f"http://127.0.0.1:{port}/readyz")).text
