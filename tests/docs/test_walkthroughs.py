@@ -55,7 +55,7 @@ fi
 class Shell:
     """A reader's shell in a folder of its own, where the ports of the page (7450 to 7499) are others."""
 
-    def __init__(self, folder: Path, bin_dir: Path) -> None:
+    def __init__(self, folder: Path, bin_dir: Path, *, has_programs: bool) -> None:
         self._shift = _free_range() - 7450
         port = 7450 + self._shift
         stand_in = bin_dir / "holdfast"
@@ -73,6 +73,8 @@ class Shell:
         with ContextFile.of(environment).change() as contexts:
             contexts.add("page", Target(endpoints=here))
             contexts.current = "page"
+        if has_programs:  # Programs ignore the selected context.
+            environment["HOLDFAST_ENDPOINTS"] = here
         self._bash = subprocess.Popen(
             ["bash"],
             cwd=folder,
@@ -154,7 +156,7 @@ def database(name, monkeypatch):
 def test_a_page_can_be_followed(name: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     blocks = _BLOCK.findall((ROOT / "docs" / name).read_text())
     assert blocks
-    shell = Shell(tmp_path, tmp_path_factory.mktemp("bin"))
+    shell = Shell(tmp_path, tmp_path_factory.mktemp("bin"), has_programs=name.startswith("start/"))
     try:
         printed = ""
         for kind, text in blocks:

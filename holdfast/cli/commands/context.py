@@ -74,7 +74,7 @@ def add(
     replace: Annotated[
         bool, typer.Option("--replace", help="Replace an existing context of this name.")
     ] = False,
-    in_use: Annotated[bool, typer.Option("--use", help="Also make this context the default.")] = False,
+    in_use: Annotated[bool, typer.Option("--use", help="Also make this the default for commands.")] = False,
 ) -> Result:
     """Save a cluster's addresses and credentials under a name.
 
@@ -114,7 +114,7 @@ def use(
     name: Annotated[str, typer.Argument(metavar="[NAME]", help="The name of the context.")] = "",
     none: Annotated[bool, typer.Option("--none", help="Use the brokers on this machine again.")] = False,
 ) -> Result:
-    """Set the default context for commands and programs."""
+    """Set the default context for commands. Programs and `holdfast run` need HOLDFAST_CONTEXT."""
     if bool(name) is none:
         raise typer.BadParameter("give a name, or --none.", param_hint="'NAME'")
     with _file().change() as contexts:

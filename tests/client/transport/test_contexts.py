@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import os
+import re
 import stat
+import subprocess
+import sys
 import threading
 from pathlib import Path
 
+import grpc
 import pytest
 
 import holdfast
-from holdfast.contexts.file import MAX_CONTEXTS, ContextFile, Contexts, find
+from holdfast.contexts.file import MAX_CONTEXTS, ContextFile, Contexts, find, find_for_program
 from holdfast.contexts.local_addresses import LOCAL
 from holdfast.contexts.target import Target
 from holdfast.errors import ConfigurationError, InvalidArgumentError
+from holdfast.testing import TestBus
 
 PROD = Target(endpoints="prod:7453", ca="/prod/ca", cert="/prod/cert", key="/prod/key")
 TEST = Target(endpoints="test:7452", ca="/test/ca", token_file="/test/token")
@@ -76,11 +82,65 @@ def test_connect_finds_the_context(home: dict[str, str], monkeypatch: pytest.Mon
     monkeypatch.setenv("XDG_CONFIG_HOME", home["XDG_CONFIG_HOME"])
     for name in ("HOLDFAST_CONTEXT", "HOLDFAST_ENDPOINTS"):
         monkeypatch.delenv(name, raising=False)
-    assert holdfast.connect().options.token_file == "/test/token"
+    assert holdfast.connect().options.token_file is None
     assert holdfast.connect(context="prod").options.cert == "/prod/cert"
     assert holdfast.connect("a:1").options.ca is None
     with pytest.raises(ConfigurationError, match=r"no context is called 'pord'; there are: prod, test"):
         holdfast.connect(context="pord")
+
+
+@pytest.fixture
+def selected(home, monkeypatch):
+    """Select a context in this process, and fail the test if a client makes a channel to any address."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", home["XDG_CONFIG_HOME"])
+    for name in ("HOLDFAST_CONTEXT", "HOLDFAST_ENDPOINTS"):
+        monkeypatch.delenv(name, raising=False)
+    for name in ("insecure_channel", "secure_channel"):
+        monkeypatch.setattr(grpc.aio, name, lambda *_, **__: pytest.fail("the program has connected"))
+
+
+REFUSAL = "HOLDFAST_CONTEXT=test .* HOLDFAST_ENDPOINTS"
+
+
+@pytest.mark.usefixtures("selected")
+async def test_a_program_takes_neither_the_selected_context_nor_the_local_brokers():
+    with pytest.raises(ConfigurationError, match=REFUSAL):
+        await holdfast.connect().start()
+
+
+@pytest.mark.usefixtures("selected")
+def test_a_blocking_client_refuses_too_but_works_on_a_test_bus():
+    with pytest.raises(ConfigurationError, match=REFUSAL):
+        holdfast.connect_sync()
+    bus = holdfast.connect_sync(lazy=True)
+    with TestBus(bus):
+        bus.create_topic("orders")
+        bus.publish("orders", "one")
+    with pytest.raises(ConfigurationError, match=REFUSAL):
+        holdfast.connect_sync(lazy=True).publish("orders", "two")
+
+
+def test_a_worker_ends_instead_of_taking_the_selected_context(home, tmp_path):
+    (tmp_path / "app.py").write_text(
+        "import grpc, holdfast\n"
+        "del grpc.aio.insecure_channel, grpc.aio.secure_channel  # A missing refusal must reach no broker.\n"
+        "bus = holdfast.connect()\n"
+        "@bus.subscriber('orders', group='billing')\n"
+        "async def bill(order: dict) -> None: ...\n"
+    )
+    env = {name: value for name, value in os.environ.items() if not name.startswith("HOLDFAST_")} | home
+    command = [sys.executable, "-m", "holdfast.cli", "run", "app:bus"]
+    done = subprocess.run(
+        command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=60, check=False
+    )
+    assert done.returncode == 1
+    assert re.search(REFUSAL, done.stderr)
+    assert "Traceback" not in done.stderr
+
+
+@pytest.mark.parametrize("variables", [{"HOLDFAST_CONTEXT": "prod"}, {"HOLDFAST_ENDPOINTS": "a:1"}])
+def test_a_program_takes_a_cluster_that_is_named(home, variables):
+    assert find_for_program(Target(), None, home | variables) == (find(Target(), None, home | variables), "")
 
 
 def test_the_context_file_is_private_to_its_owner(home: dict[str, str]) -> None:

@@ -83,7 +83,8 @@ def test_contexts_lead_commands_and_programs(cluster: LocalCluster, tmp_path: Pa
     assert "wants TLS" in refusal
     assert "holdfast context add" in refusal
     program = "import holdfast\nwith holdfast.connect_sync() as bus: print(bus.topic('orders').name)"
-    assert person.start("-c", program) == "orders\n"
+    assert "HOLDFAST_CONTEXT=prod" in person.start("-c", program, status=1)
+    assert person.start("-c", program, HOLDFAST_CONTEXT="prod") == "orders\n"
     person.run("context", "remove", "prod")
     assert "127.0.0.1:7450" in person.run("context", "show")
 
