@@ -56,7 +56,9 @@ def test_telemetry_packages_of_any_one_day_are_in_range(minor: int) -> None:
 def test_no_source_reads_attributes_of_fields_that_protobuf_5_lacks() -> None:
     folders = ("holdfast", "cluster", "rpc", "storage")
     sources = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
-    assert [path for path in sources if re.search(r"\.is_(repeated|required)\b", path.read_text())] == []
+    # Protobuf has these as properties. A call is pydantic's method of the same name.
+    uses = re.compile(r"\.is_(repeated|required)\b(?!\()")
+    assert [path for path in sources if uses.search(path.read_text())] == []
 
 
 def test_one_module_declares_all_feature_levels() -> None:
