@@ -183,7 +183,7 @@ async def test_a_named_replay_fetches_only_the_chunks_with_its_events(system, ki
 async def test_a_seek_by_time_fetches_one_chunk_of_each_partition(system):
     await fill(system, width=3, each=8 * CHUNK)
     await define(system)
-    await system.bus.seek_group("g", "cold", event_time(18))
+    await system.bus.seek_group("g", "cold", event_time(18), time_basis="record")
     await asyncio.sleep(1)
     assert [each.records for each in await system.bus.lag("g")] == [8 * CHUNK - 18] * 3
     assert system.bucket.requests == {"read": 3}
@@ -505,7 +505,9 @@ async def test_monitoring_downloads_nothing(system):
     bus = system.bus
     await publish(system, "cold", 1, 3 * CHUNK)
     await define(system, ordering="key")
-    await bus.put_group("unstarted", holdfast.GroupDefinition(topics=["cold"], start=event_time(6)))
+    await bus.put_group(
+        "unstarted", holdfast.GroupDefinition(topics=["cold"], start=event_time(6), time_basis="record")
+    )
     async with bus.join("g") as member:
         for record in await take(member, ack=False):
             await record.park()

@@ -46,7 +46,7 @@ CASES = [
         "group update g --fair-by none --where none --pattern none --rate-limit none",
     ],
     [f"{FAIR} {ALL_OF_A_GROUP}", "group delete g"],
-    [f"{FAIR} --start 2020-01-02", "group update g --time-basis append"],
+    [f"{FAIR} --start 2020-01-02", "group update g --time-basis record"],
     [f"{FAIR} --start 2020-01-02 --time-basis append", "group update g --start latest"],
     [f"{FAIR} --start 2020-01-02 --time-basis append", "group delete g"],
     ["group create g --pattern 'o*'", "group update g --topic refunds"],

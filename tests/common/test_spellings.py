@@ -140,16 +140,16 @@ def test_a_plus_sign_may_arrive_as_a_space_in_a_query():
 async def test_python_counts_relative_text_from_the_clients_clock(bus):
     await bus.publish_many("t", ["old", "new"], timestamps=["2026-11-30T10:00Z", "2026-12-01T09:50Z"])
     assert [record.value async for record in bus.replay("t", start="today")] == [b"new"]
-    async with bus.subscribe("t", "plain", initial="15m") as records:
+    async with bus.subscribe("t", "plain", initial="15m", time_basis="record") as records:
         assert (await anext(aiter(records))).value == b"new"
-    definition = GroupDefinition(topics="t", start="15m")
+    definition = GroupDefinition(topics="t", start="15m", time_basis="record")
     assert (await bus.create_group("g", definition)).definition.start == NOW - 15 * MINUTE
     with pytest.raises(InvalidArgumentError, match="changes with every call"):
         await bus.receive("g", definition=definition)
 
 
 async def test_a_handler_with_a_relative_start_joins_again_later():
-    @holdfast.subscriber("t", group="g", start="-15m")
+    @holdfast.subscriber("t", group="g", start="-15m", time_basis="record")
     async def handle(value: bytes): ...
 
     async with TestBus(start=NOW) as test:
@@ -170,7 +170,7 @@ async def test_a_date_is_the_start_of_its_day(bus):
     await bus.publish_many("t", ["old", "new"], timestamps=[DAY - MINUTE, DAY])
     assert [record.value async for record in bus.replay("t", start=DAY.date())] == [b"new"]
     assert [record.value async for record in bus.replay(["t"], end=DAY.date())] == [b"old"]
-    group = await bus.create_group("g", GroupDefinition(topics="t", start=DAY.date()))
+    group = await bus.create_group("g", GroupDefinition(topics="t", start=DAY.date(), time_basis="record"))
     assert group.definition.start == DAY
 
 

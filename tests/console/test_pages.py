@@ -398,10 +398,12 @@ async def test_a_move_by_event_time_warns_of_late_events_and_one_by_append_time_
     await shop.test.advance(61)
     await shop.bus.publish("orders", "late", timestamp=moment.replace(year=2000))
     await shop.bus.seek_group("billing", None, "latest")
-    assert "skips up to 1 record" in words(await get(shop, "/groups/billing/move", to=moment.isoformat()))
+    page = await get(shop, "/groups/billing/move", to=moment.isoformat(), time_basis="record")
+    assert "skips up to 1 record" in words(page)
+    assert "--time-basis record" in words(page)
+    assert "imported history" in words(await get(shop, "/groups/billing/move", to=moment.isoformat()))
     page = await get(shop, "/groups/billing/move", to=moment.isoformat(), time_basis="append")
     assert "1 record would be delivered again" in words(page)
-    assert "--time-basis append" in words(page)
     await shop.http.post("/groups/billing/move", data=hidden_fields(page))
     assert (await shop.bus.lag("billing"))[0].records == 1
 

@@ -403,7 +403,7 @@ def test_the_options_become_the_groups_definition() -> None:
         dead_letter_topic="billing.dead",
         ack_timeout_ms=10_000,
         max_unacked=100,
-        start=bus_pb2.Position(time_us=1_704_067_200_000_000),
+        start=bus_pb2.Position(time_us=1_704_067_200_000_000, has_default_basis=True),
     )
 
 

@@ -57,7 +57,7 @@ OPTIONS = {
     "patterns": flag(),
     "exclude": flag("patterns"),
     "start": one_of("latest", "cut", "time"),
-    "time_basis": one_of("append", needs=("start=time",)),
+    "time_basis": one_of("record", needs=("start=time",)),
     "semantics": one_of("at_most_once", "exactly_once"),
     "ordering": one_of("partition", "key", "none"),
     "concurrency": one_of(1, 2, 4),

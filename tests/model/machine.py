@@ -330,7 +330,9 @@ class Shop(RuleBasedStateMachine):
     @step(name=groups, topic=sources, window=windows)
     async def seek(self, name, topic, window=EVERYTHING):
         group = self.model.groups[name]
-        await self._seek(group, [topic], window, partial(self.bus.seek_group, name, topic))
+        await self._seek(
+            group, [topic], window, partial(self.bus.seek_group, name, topic, time_basis="record")
+        )
         group.sure_from = self.model.index
 
     @step(name=groups, window=windows, where=st.just("") | conditions)

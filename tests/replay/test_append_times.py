@@ -9,8 +9,9 @@ from typer.testing import CliRunner
 import holdfast
 from holdfast import GroupDefinition, Record
 from holdfast.cli.app import app
-from holdfast.errors import GroupConflictError, InvalidArgumentError
+from holdfast.errors import FailedPreconditionError, GroupConflictError, InvalidArgumentError
 from holdfast.operations.counts import of_new_group
+from holdfast.operations.seek_preview import preview_seek
 from holdfast.v1 import bus_pb2, groups_pb2, replays_pb2
 from holdfast.v1.methods import Groups, Replays
 from tests.apply.kit import apply, exported, passes
@@ -68,7 +69,7 @@ async def test_a_group_seeks_and_starts_in_either_basis(client, moment, caplog, 
     definition = GroupDefinition(topics=["scans", "ahead"], start=moment, time_basis=basis)
     assert f"{9 - scans - ahead} old records" in await of_new_group(client, definition)
     stored = (await client.create_group("new", definition)).definition
-    assert (stored.start, stored.time_basis or "record") == (moment, basis)
+    assert (stored.start, stored.time_basis) == (moment, basis)
     assert await floors(client, "new") == {"scans": scans, "ahead": ahead}
 
 
@@ -82,14 +83,14 @@ async def test_a_route_seeks_and_starts_in_either_basis(client, moment, caplog, 
 
 
 async def test_a_seek_that_skips_no_late_event_does_not_warn(client, moment, caplog):
-    await client.seek_group("g", None, moment + timedelta(seconds=10))
+    await client.seek_group("g", None, moment + timedelta(seconds=10), time_basis="record")
     assert "seek by event time" not in caplog.text
 
 
 async def test_handlers_start_at_an_append_time(client, test, moment):
     seen = []
 
-    @holdfast.subscriber("scans", group="h", start=moment, time_basis="append")
+    @holdfast.subscriber("scans", group="h", start=moment)
     async def handle(record: Record) -> None:
         seen.append(record.offset)
 
@@ -99,14 +100,14 @@ async def test_handlers_start_at_an_append_time(client, test, moment):
     found = await client.find_record("scans", 0, 1)
     assert [it.caveat for it in found.groups if it.group == "h"] == ["before start"]
     with pytest.raises(GroupConflictError, match="by append time"):
-        await client.create_group("h", GroupDefinition(topics="scans", start=moment))
+        await client.create_group("h", GroupDefinition(topics="scans", start=moment, time_basis="record"))
 
 
 async def test_the_commands_count_and_warn_as_the_seek_does(client, moment, run):
     to = f"--to {moment.isoformat()}"
-    for command in ("group seek g --topic scans --dry-run", "route seek r --yes"):
+    for command in ("group seek g --topic scans --dry-run --time-basis record", "route seek r --yes"):
         assert LATE in await run(f"{command} {to}")
-    said = await run(f"group seek g {to} --time-basis append --yes")
+    said = await run(f"group seek g {to} --yes")
     assert "repeats up to 5 settled records" in said
     assert "event time" not in said
     assert await floors(client) == {"scans": 2, "ahead": 2}
@@ -122,7 +123,6 @@ async def test_the_set_up_file_takes_the_basis(client, moment):
     assert await floors(client, "new") == {"scans": 2}
     assert (await client.wait_for_route("new")).routed == 4
     assert await passes(client, text, strict=False)
-    assert 'time_basis = "append"' in (await exported(client))[0]
 
 
 async def test_a_wrong_basis_is_refused(client, moment):
@@ -158,3 +158,58 @@ async def test_an_update_by_a_client_that_cannot_read_a_start_by_append_time_kee
     kept = (await client.group("a")).definition
     assert (kept.start, kept.time_basis) == (moment, "append")
     assert (await client.put_group("a", GroupDefinition(topics=["scans"]))).definition.start == "earliest"
+
+
+async def first_offset_of(records):
+    async with records:
+        return (await anext(aiter(records))).offset
+
+
+async def test_a_group_goes_by_append_time_by_default(client, moment):
+    definition = GroupDefinition(topics="scans", start=moment)
+    await client.seek_group("g", None, moment)
+    assert await floors(client) == {"scans": 2, "ahead": 2}
+    assert await first_offset_of(client.subscribe("scans", "plain", start=moment)) == 2
+    assert await first_offset_of(client.join("member", definition)) == 2
+    assert (await client.receive("caller", definition=definition))[0].record.offset == 2
+    text = f'[groups.new]\ntopics = ["scans"]\nstart = "{moment.isoformat()}"'
+    await apply(client, text)
+    assert await floors(client, "new") == {"scans": 2}
+    assert await passes(client, text, strict=True, names=["new"])
+
+
+async def test_a_group_that_starts_by_event_time_still_fits_a_program_without_a_basis(client, moment):
+    await client.create_group("old", GroupDefinition(topics="scans", start=moment, time_basis="record"))
+    definition = GroupDefinition(topics="scans", start=moment)
+    assert (await client.create_group("old", definition)).definition.time_basis == "record"
+    assert await first_offset_of(client.join("old", definition)) == 5
+    text = f'[groups.old]\ntopics = ["scans"]\nstart = "{moment.isoformat()}"'
+    assert await passes(client, text, strict=True, names=["old"])
+    assert 'time_basis = "record"' in (await exported(client))[0]
+
+
+async def test_a_time_within_imported_history_needs_a_basis(client, test, run):
+    await client.create_topic("history", partitions=1)
+    await client.create_group("g", GroupDefinition(topics="history"))
+    now = test.clock.now()
+    for hours in (3, 1):
+        await client.publish("history", "imported", timestamp=now - hours * HOUR)
+    await client.seek_group("g", to="latest")
+    within = now - 2 * HOUR
+    definition = GroupDefinition(topics="history", start=within)
+    for refused in (
+        lambda: client.seek_group("g", to=within),
+        lambda: client.create_group("new", definition),
+        lambda: client.receive("new", definition=definition),
+        lambda: first_offset_of(client.subscribe("history", "new", start=within)),
+    ):
+        with pytest.raises(FailedPreconditionError, match=r"imported history.*--time-basis record"):
+            await refused()
+    with pytest.raises(FailedPreconditionError, match="imported history"):
+        await preview_seek(client, await client.lag("g"), within)
+    assert await floors(client) == {"history": 2}
+    for options, floor in (("--time-basis append", 0), ("--time-basis record", 1)):
+        await run(f"group seek g --to {within.isoformat()} {options} --yes")
+        assert await floors(client) == {"history": floor}
+    await client.seek_group("g", to=now - 4 * HOUR)  # Both bases agree before the first event.
+    assert await floors(client) == {"history": 0}

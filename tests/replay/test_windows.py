@@ -117,14 +117,16 @@ async def test_a_replay_misses_the_rest_of_a_deleted_topic(topics):
 
 
 async def join_at(client, start):
-    async with client.join("new", holdfast.GroupDefinition(topics=["orders"], start=start)) as member:
+    async with client.join(
+        "new", holdfast.GroupDefinition(topics=["orders"], start=start, time_basis="record")
+    ) as member:
         await anext(aiter(member))
 
 
 READERS = {
     "replay": lambda client, start: read(client, start=start),
     "merged": lambda client, start: read(client, ["orders"], start=start),
-    "seek": lambda client, start: client.seek_group("billing", "orders", start),
+    "seek": lambda client, start: client.seek_group("billing", "orders", start, time_basis="record"),
     "new route": lambda client, start: client.set_route("new", "orders", to="copies", start=start),
     "moved route": lambda client, start: client.seek_route("old", start),
     "new group": join_at,

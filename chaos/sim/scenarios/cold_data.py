@@ -139,7 +139,7 @@ async def _seek(run: ColdData, bus: Client) -> None:
     for name, start in (("from-cut", await bus.cut()), ("from-start", "earliest")):
         await run.evict()
         await bus.create_group(name, GroupDefinition(topics=["wide"], ordering="none", start=start))
-    await bus.seek_group(name, to=later)
+    await bus.seek_group(name, to=later, time_basis="record")
     await run.evict()
     run.expect(await _received(bus, name))
 
@@ -149,7 +149,7 @@ async def _lags(run: ColdData, bus: Client) -> None:
     await bus.create_topic("unread", partitions=_RECORDS)
     await bus.publish_many("unread", _VALUES, _VALUES)
     for name in ("unread", "deleted"):
-        await bus.create_group(name, GroupDefinition(topics=["unread"], start=_LONG_AGO))
+        await bus.create_group(name, GroupDefinition(topics=["unread"], start=_LONG_AGO, time_basis="record"))
     await bus.update_topic("unread", backlog=[BacklogLimit("unread", max_records=1)])
     calls: list[Callable[[str], Awaitable[object]]] = [
         *(bus.lag, bus.diagnose_group, bus.stuck_records, bus.group_position, bus.topic),

@@ -61,6 +61,15 @@ TimeBasis = Annotated[
         help="Whether a time is an event time (record) or an append time (append).",
     ),
 ]
+GroupTimeBasis = Annotated[
+    Literal["record", "append"] | None,
+    typer.Option(
+        "--time-basis",
+        case_sensitive=False,
+        help="Whether a time is an event time (record) or an append time (append). The default is append, "
+        "but a time within imported history needs a choice.",
+    ),
+]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Topic = Annotated[str, typer.Argument(metavar="TOPIC", help="The name of the topic.")]
 Group = Annotated[str, typer.Argument(metavar="GROUP", help="The name of the group.")]

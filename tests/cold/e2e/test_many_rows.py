@@ -116,7 +116,7 @@ async def test_readers_of_many_partitions(bus):
     await fill_partitions(bus)
     cut = await bus.cut()
     assert len([it async for it in bus.replay("wide", start=MIDDLE, end=cut)]) == MANY
-    assert len([it async for it in bus.replay(["wide"], start=MIDDLE)]) == MANY
+    assert len([it async for it in bus.replay(["wide"], start=MIDDLE, time_basis="record")]) == MANY
     assert await bus.find_records("wide", key="k1")
     assert len(await bus.digest("wide")) == 2 * MANY
     assert (await bus.test_route("wide")).matches == 2 * MANY
@@ -126,11 +126,11 @@ async def test_readers_of_many_partitions(bus):
 
 async def test_a_group_of_many_partitions(bus):
     await fill_partitions(bus)
-    await bus.create_group("g", GroupDefinition(topics=["wide"], start=MIDDLE))
+    await bus.create_group("g", GroupDefinition(topics=["wide"], start=MIDDLE, time_basis="record"))
     assert sum(it.records for it in await bus.lag("g")) == MANY
     position = await bus.group_position("g")
     for start in ("earliest", MIDDLE, position):
-        await bus.seek_group("g", None if start is position else "wide", start)
+        await bus.seek_group("g", None if start is position else "wide", start, time_basis="record")
     assert await bus.diagnose_group("g") is not None
     assert await bus.stuck_records("g") == []
     assert [it.name for it in (await bus.summary()).groups] == ["g"]
