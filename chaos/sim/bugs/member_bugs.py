@@ -20,6 +20,7 @@ from holdfast.cluster.raft.membership.histories import Histories
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.state import machine
 from holdfast.cluster.state.machine import Applied, StateMachine
+from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.storage.port import Writer
 
 
@@ -164,7 +165,12 @@ def _writes_before_id() -> AbstractContextManager[None]:
         if not cores[self].leading:
             stock(self, now)
 
-    return together(_noting_cores(Founding, cores), replaced(Founding, "tick", tick))
+    return together(
+        _noting_cores(Founding, cores),
+        replaced(Founding, "tick", tick),
+        # Without an id the level is 1, at which clients would be refused.
+        replaced(FeatureLevel, "is_served", property(lambda _: True)),
+    )
 
 
 PLANTED = (
