@@ -7,13 +7,16 @@ import json
 import pytest
 
 from holdfast import BacklogLimit, Condition, GroupDefinition, Nack
+from holdfast.cluster.compaction.round import Round
 from holdfast.cluster.delivery.group.outcomes import failed_deletions
 from holdfast.cluster.erasure import search
 from holdfast.conditions import Subject
 from holdfast.conditions.budget import TURN_WORK, Evaluator
 from holdfast.conditions.deletions import judge_deletion
 from holdfast.errors import UnknownTopicError
+from holdfast.operations.checkup import check_up
 from holdfast.rpc.access.policy import Policy
+from holdfast.rpc.features.compaction import engine
 from holdfast.storage import lineage
 from holdfast.testing import TestBus
 
@@ -207,6 +210,51 @@ async def test_a_tombstone_stays_until_a_waiting_route_has_copied_it(bus, test):
     await bus.update_topic("table", backlog=[])
     assert await compact() == []
     assert (await values(bus, "table"))[-1] == b""
+
+
+async def compact_for_days(bus, test, days=3):
+    for _ in range(days):
+        await test.advance("1d")
+        await bus.compact_topic("users")
+    return [(record.key, record.value) async for record in bus.replay("users")]
+
+
+@pytest.mark.parametrize("end", ["reads", "is deleted", "reads another topic"])
+@pytest.mark.parametrize("sources", [{"topics": "users"}, {"patterns": "use*"}])
+async def test_a_deletion_stays_until_a_lagging_group_has_seen_it(bus, test, sources, end):
+    await bus.put_group("cache", GroupDefinition(**sources))
+    await bus.settle([each.token for each in await bus.receive("cache", 9)])
+    await bus.publish("users", b"", key="ada")
+    await bus.put_group("later", GroupDefinition(topics="users", start="latest"))
+    await bus.put_group("elsewhere", GroupDefinition(topics="table"))
+    assert await compact_for_days(bus, test) == [(b"ada", b"")]
+    titles = [it.title for it in (await check_up(bus, limit=9)).findings if it.kind == "held_deletions"]
+    assert titles == ["Group cache has no members, and holds back the deletions of users"]
+    if end == "reads":
+        (got,) = await bus.receive("cache", 9)
+        assert (got.record.value, await bus.settle([got.token])) == (b"", {})
+    elif end == "is deleted":
+        await bus.delete_group("cache")
+    else:
+        await bus.put_group("cache", GroupDefinition(topics="table"))
+    assert await compact_for_days(bus, test, 1) == []
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_the_deletion_of_an_erase_waits_for_no_group(bus, test, monkeypatch, restarts):
+    await bus.put_group("abandoned", GroupDefinition(topics="users"))
+    await bus.publish("users", b"", key="bob")
+    await compact_for_days(bus, test)
+    await bus.erase("users", "ada")
+    await test.advance("23h")
+    await bus.compact_topic("users")
+    assert await values(bus, "users") == [b"", b""]
+    if restarts:
+        test.restart_broker()
+    assert await compact_for_days(bus, test, 1) == [(b"bob", b"")]
+    rounds = []
+    monkeypatch.setattr(engine, "Round", lambda *given: rounds.append(given) or Round(*given))
+    assert (await compact_for_days(bus, test), rounds) == ([(b"bob", b"")], [])
 
 
 async def test_an_erase_spreads_its_key_to_no_topic(bus, test):

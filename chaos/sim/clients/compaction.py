@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from holdfast.chaos import compacted_topic
@@ -82,15 +83,15 @@ def _clean_part_skipped() -> AbstractContextManager[None]:
 
 
 def _compacts_young() -> AbstractContextManager[None]:
-    def plan(reader: Reader, topic_id: int, partition: int, now_us: int) -> Plan | None:
-        return plan_round(reader, topic_id, partition, now_us + 1_000 * COMPACT_AFTER_MS)
+    def plan(reader: Reader, topic_id: int, partition: int, now_us: int, *known: Any) -> Plan | None:
+        return plan_round(reader, topic_id, partition, now_us + 1_000 * COMPACT_AFTER_MS, *known)
 
     return replaced(compactor, "plan_round", plan)
 
 
 def _tombstone_at_once() -> AbstractContextManager[None]:
-    def plan(reader: Reader, topic_id: int, partition: int, now_us: int) -> Plan | None:
-        found = plan_round(reader, topic_id, partition, now_us)
+    def plan(reader: Reader, topic_id: int, partition: int, now_us: int, *known: Any) -> Plan | None:
+        found = plan_round(reader, topic_id, partition, now_us, *known)
         return None if found is None else found._replace(expired_below=found.old_below)
 
     return replaced(compactor, "plan_round", plan)

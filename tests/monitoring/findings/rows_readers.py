@@ -53,6 +53,16 @@ async def a_group_without_workers(scene):
     await handle(bus)
 
 
+@row("held_deletions", "GroupWithoutMembers")
+async def an_abandoned_group_of_a_compacted_topic(scene):
+    bus = await group(scene)
+    await bus.change_topic("orders", compact_after="1m", tombstone_ttl="1m")
+    await bus.publish("orders", b"", "0")
+    scene.skip(300)
+    assert "billing has no members, and holds back the deletions of orders" in (yield).title
+    await bus.delete_group("billing")
+
+
 @row("lag_left_out", "LagLeftOut", minutes=3)
 async def more_lagging_partitions_than_series(scene):
     scene.patch.setattr(lag_gauges, "MAX_SERIES", 1)
