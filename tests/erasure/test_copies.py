@@ -19,8 +19,7 @@ from holdfast.rpc.node.feature_level import FeatureLevel
 from holdfast.storage import journal
 from holdfast.v1 import erasures_pb2, log_pb2
 from holdfast.v1.methods import Erasures
-from tests.erasure.test_steps import held
-from tests.support.erase_kit import finish
+from tests.support.erase_kit import finish, held
 from tests.support.routing_kit import Routed, record
 
 

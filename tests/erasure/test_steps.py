@@ -4,26 +4,15 @@ from unittest.mock import Mock
 
 from holdfast.backup.erasing import erase_again
 from holdfast.cluster.commands import carries_batches
-from holdfast.cluster.delivery.log.reading import PartitionRef, read_all
 from holdfast.cluster.erasure import search
 from holdfast.cluster.erasure.search import hash_key
 from holdfast.cluster.state.erase import progress_of_erasure
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.records import decode_batch
-from holdfast.storage import erasures, journal, topics
+from holdfast.storage import erasures, journal
 from holdfast.v1 import erasures_pb2
-from tests.support.erase_kit import erase, finish, plan
+from tests.support.erase_kit import erase, finish, held, plan
 from tests.support.replica_kit import delete
 from tests.support.routing_kit import Routed, record, set_route
-
-
-def held(bus, name):
-    topic = topics.find(bus.w, name)
-    items = (
-        item for n in range(topic.partitions) for item in read_all(bus.w, PartitionRef(name, topic.id, n))
-    )
-    batches = [decode_batch(item.data) for item in items]
-    return [pair for batch in batches for pair in zip(batch.keys, batch.values, strict=True) if pair[0]]
 
 
 def test_each_step_may_come_from_another_leader_and_counts_once(monkeypatch):

@@ -35,3 +35,15 @@ ACCEPTED["tests/groups/test_former_position.py::test_with_old_brokers_the_former
 ACCEPTED["tests/tasks/e2e/test_django_projects.py::test_a_worker_of_one_queue_runs_no_relay[sqlite]"] = (
     Accepted("correction", "Workers with `--queue` now run the relay too", "unsent")
 )
+ACCEPTED |= {
+    test: Accepted("correction", "leave out a copy whose original is stored", message)
+    for test, message in {
+        "tests/arrow/e2e/test_arrow.py::test_three_engines_read_up_to_one_cut_without_copies": ").redriven",
+        "tests/cli/e2e/test_reported_changes.py::test_a_rebuild_and_a_replay_count_a_redriven_record_once": (
+            "[False, False] == [False, True, False]"
+        ),
+        "tests/cli/e2e/test_reported_changes.py::test_an_export_names_redriven_copies_and_delayed_records": (
+            "(False, False) == (True, False)"
+        ),
+    }.items()
+}

@@ -8,8 +8,9 @@ from contextlib import contextmanager
 import pytest
 
 from holdfast.chaos.sim.sabotage import SABOTAGES
-from holdfast.errors import FailedPreconditionError
+from holdfast.errors import FailedPreconditionError, NoLeaderError
 from holdfast.rpc.features.routes.job import Routing
+from holdfast.rpc.services.consume.replay import ReplayService
 
 from .machine import LARGE, NAN, SMALL, TEXT, Shop
 from .reference import ORDERS, PRICES, TOPICS
@@ -310,3 +311,18 @@ def test_readers_get_a_copy_only_after_its_original_has_expired():
             each.key for each in shop.model.stored(ORDERS) if each.addressee and each.first.removed
         ]
         shop.read(ORDERS)
+
+
+def test_without_a_leader_a_page_over_http_fails_unless_one_broker_is_enough(monkeypatch):
+    async def without_leader(_, timeout, *, needed):
+        if needed:
+            raise NoLeaderError("no leader is known")
+        return False
+
+    with started(orders=[("a", LARGE, 1)]) as shop, monkeypatch.context() as patch:
+        patch.setattr(ReplayService, "_catch_up", without_leader)
+        system, path = shop.system, f"/v1/topics/{ORDERS}/records"
+        refused = system.run(system.http.get(path))
+        assert (refused.status_code, "`linearizable` to false" in refused.text) == (503, True)
+        page = system.run(system.http.get(path, params={"linearizable": False})).json()
+        assert [each["key"] for each in page["records"]] == ["a"]

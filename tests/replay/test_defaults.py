@@ -9,8 +9,6 @@ from holdfast.client.consuming import originals
 from holdfast.errors import NoLeaderError
 from holdfast.integrations.arrow import scan
 from holdfast.rpc.services.consume.replay import ReplayService
-from tests.model.reference import ORDERS
-from tests.model.test_sequences import started
 
 
 @pytest.fixture
@@ -97,14 +95,3 @@ def test_without_a_leader_a_replay_with_an_end_fails_and_names_the_way_out(shop,
     assert read(shop, linearizable=False) == "123"
     assert printed(shop, "replay payments --no-linearizable --json") == "123"
     assert printed(shop, "replay payments --follow --limit 3 --json") == "123"
-
-
-def test_without_a_leader_a_page_over_http_fails_unless_one_broker_is_enough(monkeypatch):
-    with started(orders=[("a", "1", 1)]) as model, monkeypatch.context() as patch:
-        system = model.system
-        patch.setattr(ReplayService, "_catch_up", without_leader)
-        path = f"/v1/topics/{ORDERS}/records"
-        refused = system.run(system.http.get(path))
-        assert (refused.status_code, "`linearizable` to false" in refused.text) == (503, True)
-        page = system.run(system.http.get(path, params={"linearizable": False})).json()
-        assert [each["key"] for each in page["records"]] == ["a"]

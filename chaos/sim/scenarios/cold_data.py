@@ -96,7 +96,7 @@ def _keeps_unused_entries(node: SimNode) -> bool:
 
 
 async def _values(bus: Client, topic: str | list[str] = _TOPIC) -> list[object]:
-    return [record.value async for record in bus.replay(topic)]
+    return [record.value async for record in bus.replay(topic, skip_redriven=False)]
 
 
 async def _replays(run: ColdData, bus: Client) -> None:
