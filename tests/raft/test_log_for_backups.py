@@ -44,20 +44,30 @@ def is_short(sim):
     return max(map(len, journals(sim))) < SHORT
 
 
-def test_the_log_reaches_back_to_the_last_backup_also_after_a_crash(caplog):
+@pytest.mark.parametrize("index", [None, 0], ids=["with an index", "without"])
+def test_the_log_reaches_back_to_the_last_backup_also_after_a_crash(index, caplog):
     sim = cluster()
     assert is_short(sim)
-    backup = report_backup(sim)
+    backup = report_backup(sim, index)
     for name in sim.nodes:
         sim.restart(name)
     sim.elect()
     publish_in_turn(sim, 30)
     assert max(journal.base_index for journal in journals(sim)) <= backup
     sim.settle()
-    report_backup(sim)
+    report_backup(sim, index)
     publish_in_turn(sim, 2)
     assert is_short(sim)
     assert "since the last backup" not in caplog.text
+
+
+def test_the_log_reaches_back_to_a_backup_that_is_reported_late_and_without_an_index():
+    sim = cluster()
+    backup = sim.leader().engine.core.applied_index
+    publish_in_turn(sim, SETTINGS.keep_entries)
+    report_backup(sim, 0)
+    publish_in_turn(sim, 20)
+    assert max(journal.base_index for journal in journals(sim)) <= backup
 
 
 def test_the_log_is_kept_after_a_backup_that_took_too_long():
