@@ -19,12 +19,13 @@ def two_sites(
     west: int = 3,
     *,
     seed: int = 1,
+    level: int = LATEST,
     settings: EngineSettings | None = None,
     machine: Callable[[], MachineLike] = LedgerMachine,
 ) -> SimCluster:
     """Return a settled cluster whose first nodes vote in site east, and whose others stand by in west."""
     sites = {f"n{at + 1}": "east" if at < east else "west" for at in range(east + west)}
-    settings = replace(settings or EngineSettings(), max_level=LATEST)
+    settings = replace(settings or EngineSettings(), max_level=level)
     cluster = SimCluster(east, seed=seed, settings=settings, machine=machine, spares=west, sites=sites)
     assert cluster.run_until(lambda: cluster.configuration.active_site == "east")
     for node_id in cluster.ids[east:]:

@@ -6,11 +6,12 @@ import pytest
 
 from holdfast.chaos.sim.cluster import SimCluster
 from holdfast.chaos.sim.sites import add_to_site, two_sites
-from holdfast.cluster import levels
+from holdfast.cluster import levels, promotion
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.engine import EngineSettings
 from holdfast.cluster.raft import lag_meter
 from holdfast.cluster.raft.membership import sites
+from holdfast.common.feature_levels import LOWEST_SERVED
 from holdfast.errors import FailedPreconditionError
 
 
@@ -139,3 +140,21 @@ def test_an_upgrade_waits_for_an_absent_standby_unless_the_operator_leaves_it_ou
     cluster.settle()
     cluster.check_nothing_lost()
     assert (cluster.configuration.active_site, cluster.nodes["n2"].directory) == ("east", directory)
+
+
+@pytest.mark.parametrize("sibling", ["is away", "runs the last release"])
+def test_a_standby_that_is_promoted_below_the_served_level_waits_for_no_sibling(sibling):
+    cluster = two_sites(1, 2, level=LOWEST_SERVED - 1)
+    assert cluster.publish(b"one").ok
+    cluster.settle()
+    for node_id in cluster.ids:
+        cluster.crash(node_id)
+    store = cluster.nodes["n2"].store
+    store.power = "on"
+    promotion.promote(store.writer(), promotion.plan(store.writer(), "n2"), b"d" * 16, b"h" * 16)
+    store.commit()
+    if sibling == "runs the last release":
+        cluster.install("n3", LOWEST_SERVED)
+    promoted = cluster.install("n2", levels.LATEST)
+    cluster.run_for(5)
+    assert promoted.engine.configuration().level == LOWEST_SERVED
