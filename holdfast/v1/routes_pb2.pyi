@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class RouteDefinition(_message.Message):
-    __slots__ = ("topics", "patterns", "target", "where", "new_key", "dead_letter_topic", "exclude")
+    __slots__ = ("topics", "patterns", "target", "where", "new_key", "dead_letter_topic", "exclude", "keep_filter_errors")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     PATTERNS_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
@@ -16,6 +16,7 @@ class RouteDefinition(_message.Message):
     NEW_KEY_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_TOPIC_FIELD_NUMBER: _ClassVar[int]
     EXCLUDE_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FILTER_ERRORS_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedScalarFieldContainer[str]
     patterns: _containers.RepeatedScalarFieldContainer[str]
     target: str
@@ -23,7 +24,8 @@ class RouteDefinition(_message.Message):
     new_key: str
     dead_letter_topic: str
     exclude: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., target: _Optional[str] = ..., where: _Optional[str] = ..., new_key: _Optional[str] = ..., dead_letter_topic: _Optional[str] = ..., exclude: _Optional[_Iterable[str]] = ...) -> None: ...
+    keep_filter_errors: bool
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., target: _Optional[str] = ..., where: _Optional[str] = ..., new_key: _Optional[str] = ..., dead_letter_topic: _Optional[str] = ..., exclude: _Optional[_Iterable[str]] = ..., keep_filter_errors: bool = ...) -> None: ...
 
 class Route(_message.Message):
     __slots__ = ("name", "definition", "version", "defined_by", "defined_at_us", "waiting_reason", "lag", "counts", "positions", "last_error_at_us")
@@ -98,16 +100,18 @@ class SetRouteResponse(_message.Message):
     def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: bool = ..., warnings: _Optional[_Iterable[str]] = ..., missed: _Optional[int] = ...) -> None: ...
 
 class SeekRouteRequest(_message.Message):
-    __slots__ = ("name", "to", "request_id", "position")
+    __slots__ = ("name", "to", "request_id", "position", "skip")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
+    SKIP_FIELD_NUMBER: _ClassVar[int]
     name: str
     to: _bus_pb2.Position
     request_id: int
     position: str
-    def __init__(self, name: _Optional[str] = ..., to: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., request_id: _Optional[int] = ..., position: _Optional[str] = ...) -> None: ...
+    skip: RoutePosition
+    def __init__(self, name: _Optional[str] = ..., to: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., request_id: _Optional[int] = ..., position: _Optional[str] = ..., skip: _Optional[_Union[RoutePosition, _Mapping]] = ...) -> None: ...
 
 class SeekRouteResponse(_message.Message):
     __slots__ = ("route", "missed", "warnings")

@@ -26,7 +26,7 @@ INTERNALS = {
     "Batch": "by_append_time select",
     "Condition": "evaluate* needing_headers test",
     "FailedPlaces": "as_of_us by_partition extend places",
-    "GroupDefinition": "both_ends_in_words",
+    "GroupDefinition": "both_ends_in_words fate_of_filter_errors",
     "Handler": "parts redefines shapes",
     "Table": "progress",
     "VirtualClock": "due polling sleeps wall_us",

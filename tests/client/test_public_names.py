@@ -215,6 +215,7 @@ def test_the_client_has_exactly_the_public_methods() -> None:
         "forget_archived",
         "repair_route",
         "seek_route",
+        "skip_in_route",
         "wait_for_route",
         "explain_routes",
         "test_route",

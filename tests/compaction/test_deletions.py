@@ -143,8 +143,8 @@ async def test_a_deletion_reaches_filtered_groups_and_compacted_targets(bus, tes
 
 async def test_an_empty_value_is_a_deletion_once_its_topic_is_compacted(bus, test):
     await bus.publish("history", b"", key="ada")
-    assert await take(bus, test, topics="history", where=EU) == []
-    assert (await route(bus, "history", "table", where=EU)).errors == 1
+    assert await take(bus, test, topics="history", where=EU, on_filter_error="skip") == []
+    assert (await route(bus, "history", "table", where=EU, on_filter_error="skip")).errors == 1
     await bus.update_topic("history", compact_after_ms=HOUR_MS)
     await bus.publish("history", b"", key="ada")
     assert await take(bus, test, topics="history", where=EU) == [1]
@@ -183,7 +183,8 @@ async def test_a_new_key_that_needs_the_value_is_reported_for_a_compacted_target
     await bus.publish("users", b"", key="ada")
     assert (await route(bus, "users", "history", new_key="json.region")).errors == 0
     assert "tombstone" not in caplog.text
-    assert "keeps the deleted key" in (await route(bus, "users", "table", new_key="json.region")).last_error
+    table = await route(bus, "users", "table", new_key="json.region", on_filter_error="skip")
+    assert "keeps the deleted key" in table.last_error
     assert "route table: new_key fails on a tombstone" in caplog.text
 
 

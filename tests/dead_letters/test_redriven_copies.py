@@ -218,7 +218,7 @@ async def test_a_deletion_is_redriven_whatever_a_json_filter_says(bus):
 
 @pytest.mark.parametrize(("where", "errors"), [("json.n > 1", 2), ("topic == 'shop.dead' && json.n > 1", 1)])
 async def test_a_pattern_route_fails_once_on_an_event(bus, where, errors):
-    await bus.set_route("all", "shop.*", to="ledger", start="earliest", where=where)
+    await bus.set_route("all", "shop.*", to="ledger", start="earliest", where=where, on_filter_error="skip")
     assert (await bus.wait_for_route("all")).errors == errors
 
 

@@ -140,8 +140,8 @@ def test_a_repeated_or_split_operation_counts_each_failure_once():
     assert counts == [2, 2, 8, 12]
 
 
-def test_a_record_on_which_the_filter_fails_is_counted_and_stops_nothing(caplog):
-    world, client = joined("key == 'y' || json.cents > 5")
+def test_a_skipped_record_on_which_the_filter_fails_is_counted_and_stops_nothing(caplog):
+    world, client = joined("key == 'y' || json.cents > 5", keep_filter_errors=False)
     world.publish("t", 0, b"n", b"\xff", b"y")
     world.publish("t", 0, b"n")
     world.run()

@@ -55,7 +55,7 @@ async def outcomes(bus, count=3):
 
 
 async def test_count_error_and_advice_reach_the_log_the_description_and_where(bus, test, caplog, capsys):
-    assert await take(bus, test, FRAUD) == [2]
+    assert await take(bus, test, replace(FRAUD, on_filter_error="skip")) == [2]
     test.restart_broker()
     group_output.group_result(await bus.group("fraud")).print()
     (logged,) = [each.message for each in caplog.records if each.name.startswith("holdfast.client")]
@@ -85,7 +85,7 @@ async def test_dead_letters_keep_the_records_until_the_filter_is_corrected(bus, 
     await test.advance(60)
     assert await take(bus, test) == [5, 6]
     group = await bus.put_group("fraud", replace(definition, on_filter_error="skip"))
-    assert group.definition.on_filter_error is None
+    assert group.definition.on_filter_error == "skip"
 
 
 async def test_a_handler_gets_past_more_failures_than_may_wait_for_a_retry(bus, test, caplog):
@@ -120,7 +120,7 @@ async def test_without_its_dead_letter_topic_a_record_is_not_lost(bus, test):
 
 
 async def test_a_changed_filter_or_a_seek_makes_earlier_records_unknown(bus, test):
-    await take(bus, test, FRAUD)
+    await take(bus, test, replace(FRAUD, on_filter_error="skip"))
     await bus.put_group("fraud", replace(FRAUD, where=RIGHT))
     await pay(bus, 100)
     await test.advance(60)
@@ -214,7 +214,7 @@ async def test_where_says_why_a_route_skips_a_matching_record(bus, test):
 
 
 async def test_a_route_with_an_error_is_printed_with_its_time(bus, test, capsys):
-    await bus.set_route("copy", "payments", to="dead", where=WRONG, start="earliest")
+    await bus.set_route("copy", "payments", to="dead", where=WRONG, start="earliest", on_filter_error="skip")
     await test.advance(1)
     printed = json.loads(to_json(asdict(await bus.route("copy"))))
     assert printed["last_error_at"].endswith("Z")

@@ -206,7 +206,9 @@ def test_only_a_long_wait_for_the_confirmation_of_a_lease_warns(scene, caplog, a
 
 def test_a_return_repeats_no_check_of_an_unchanged_group(scene, monkeypatch):
     checked = []
-    monkeypatch.setattr(starting, "filter_warnings", lambda it, _: checked.append(it.options.group) or [])
+    monkeypatch.setattr(
+        starting, "filter_warnings", lambda it, _, ends: checked.append(it.options.group) or []
+    )
     scene.do(scene.bus.put_group("g1", GroupDefinition(topics="g1", ordering="key", ack_timeout=77)))
     scene.line_up()
     scene.admit()

@@ -14,7 +14,7 @@ from .drawing import Mix
 #: The handler never gets past a record of these kinds, until the run cures them.
 STUCK = {"fails", "fails_slowly", "hangs", "kills", "rejected", "parked", "postponed", "fatal_error"}
 #: The handler's function is never called with a record of these kinds.
-UNFIT = {"undecodable", "unknown_type"}
+UNFIT = {"undecodable", "unknown_type", "filter_error"}
 
 
 @dataclass(eq=False)

@@ -85,7 +85,7 @@ OPTIONS = {
     "max_unacked": one_of(8),
     "max_retrying": one_of(2, excludes=_UNLEASED),
     "where": flag(),
-    "on_filter_error": one_of("dead_letter", needs=("where", "dead_letter")),
+    "on_filter_error": one_of("dead_letter", "skip", needs=("where", "dead_letter")),
     "fair_by": one_of("key", "tenant", needs=(_SHARED,), excludes=_UNLEASED),
     "tenant_rate": one_of("10/m", needs=("fair_by",)),
     "tenant_concurrency": one_of(1, 2, needs=("fair_by",)),

@@ -1,6 +1,7 @@
 """Applies each step to the real services and to the model, and compares what their readers get."""
 
 import asyncio
+import re
 from collections import Counter
 from contextlib import AsyncExitStack, nullcontext
 from functools import partial, wraps
@@ -319,7 +320,7 @@ class Shop(RuleBasedStateMachine):
             else:
                 assert self.model.resolve(group, record, action), "an action is accepted"
 
-    @step(name=groups, where=conditions, on_error=one_of("skip", "dead_letter"))
+    @step(name=groups, where=conditions, on_error=one_of("keep", "skip", "dead_letter"))
     async def change_filter(self, name, where, on_error="skip"):
         group = self.model.groups[name]
         if where != group.where:
@@ -618,8 +619,22 @@ class Shop(RuleBasedStateMachine):
             name, asked, to=route.to, where=where or None, dead_letter=letters, start="earliest"
         )
 
+    async def _pass_obstacles(self):
+        """Skip each record at which a route waits, as its reason advises. The model counts it as failed."""
+        while commands := [
+            found.groups()
+            for route in await self.bus.routes()
+            if (found := re.search(r"route skip (\S+) (\S+) (\d+) (\d+)", route.reason))
+        ]:
+            for name, topic, partition, offset in commands:
+                assert not self.model.routes[name].keeps_letters, "a route with dead letters waits"
+                await self.bus.skip_in_route(name, topic, int(partition), int(offset))
+            await asyncio.sleep(1)
+            await self.system.run_job(Routing)
+
     async def _run_routes(self):
         await self.system.run_job(Routing)
+        await self._pass_obstacles()
         self.model.run_routes()
         copies, _ = await readers.replay(self.system, TARGETS)
         for topic in TARGETS:

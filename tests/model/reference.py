@@ -91,6 +91,14 @@ def judge(where, record):
         return "unknown" if record.is_deletion else "failed"
 
 
+def lacks_field(record):
+    """Tell whether the only field that conditions read is missing or null."""
+    try:
+        return json.loads(record.value).get("n") is None
+    except (ValueError, AttributeError):
+        return False
+
+
 @dataclass
 class Reader:
     """Gives each record one state: handled, filtered, failed, dead, discarded, missed, or one of WAITING."""
@@ -122,7 +130,7 @@ class Reader:
 @dataclass
 class Group(Reader):
     ordering: str = "none"
-    on_filter_error: str = "skip"
+    on_filter_error: str = "keep"
     filter_errors: int = 0
     replay: Reader | None = None
     #: From this index on, no seek, discard or new filter can make the brokers unsure about a record.
@@ -361,7 +369,8 @@ class Model:
         verdict = "filtered" if reader.skips(record) else judge(group.where, record)
         if verdict == "failed":
             group.filter_errors += reader is group
-            if group.on_filter_error == "dead_letter":
+            is_kept = group.on_filter_error == "keep" and not lacks_field(record)
+            if is_kept or group.on_filter_error == "dead_letter":
                 self._give_up(reader, record, GROUP_LETTERS, from_replay=reader is not group)
                 return False
         elif verdict != "filtered":

@@ -123,7 +123,9 @@ async def check_where(bus, model, record):
         assert (answer.stage == "pending") == (state == "waiting"), problem
         if answer.copy:
             assert record in [each.original for each in model.stored(answer.copy[0])], problem
-            assert answer.stage == "copied" or state != "handled", problem
+            # The search covers the present target, so after a redrive into a former one it finds the letter.
+            is_elsewhere = record not in [each.original for each in model.log(route.to)]
+            assert answer.stage == "copied" or state != "handled" or is_elsewhere, problem
         elif state == "discarded":
             assert "a seek" in answer.detail or answer.stage == "no match", problem
         elif answer.stage in ROUTE_WORDS and "present definition" not in answer.detail:

@@ -213,8 +213,11 @@ async def test_dead_letters_are_settled_and_a_redrive_is_not_lost(bus, test):
 async def test_a_record_that_the_route_could_not_copy_holds_the_move_back(bus, test, dead_letter):
     await bus.create_topic("failed")
     await bus.create_group("g", GroupDefinition(topics="old"))
-    await bus.publish("old", {"n": 1})
-    await start(bus, "old", "new", new_key="json.half", dead_letter=dead_letter)
+    ack = await bus.publish("old", {"n": 1})
+    route = await start(bus, "old", "new", new_key="json.half", dead_letter=dead_letter)
+    if dead_letter is None:
+        assert "it waits" in (await status(bus, "old")).before_publishers[0]
+        await bus.skip_in_route(route.name, "old", ack.partition, ack.offset)
     assert "route has" in (await status(bus, "old")).before_publishers[0]
     with pytest.raises(FailedPreconditionError, match="1 dead letter" if dead_letter else "no copy of 1"):
         await move(bus, "old", "g")

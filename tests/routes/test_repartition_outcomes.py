@@ -105,11 +105,14 @@ READY = "repartition status old --before publishers"
 
 @pytest.fixture
 def failing_route(advice):
-    """Give the name of a repartitioning's route that has failed on two records without the new key."""
+    """Give the name of a repartitioning's route that was moved past two records without the new key."""
     advice.topics("old")
     advice.publish("old", 3, customer="ada")
     advice.publish("old", 2)
     advice.run("repartition start old new -p 3 --new-key json.customer")
+    for _ in range(2):
+        advice.wait()
+        advice.follow(printed_commands(advice.run(READY, status=1), "route skip"))
     advice.wait()
     assert "has not copied 2 records: holdfast route describe" in advice.run(READY, status=1).out
     return advice.bus.routes()[0].name

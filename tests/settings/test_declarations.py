@@ -48,6 +48,7 @@ def test_the_messages_have_exactly_the_declared_fields():
     assert set(bus_pb2.GroupDefinition.DESCRIPTOR.fields_by_name) == fields | {
         "tenant_rate_seconds",
         "rate_limit_seconds",
+        "keep_filter_errors",
     }
     retry = {f"retry.{name}" for name in bus_pb2.RetryPolicy.DESCRIPTOR.fields_by_name}
     assert retry == {each.field for each in RETRY_SETTINGS.values()}

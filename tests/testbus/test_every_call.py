@@ -137,6 +137,7 @@ async def routes(test, bus):
     assert (await bus.test_route("t")).matches == 4
     assert (await bus.repair_route("r", "earliest")).present == 4
     assert (await bus.seek_route("r", "latest")).lag == 0
+    assert (await bus.skip_in_route("r", (await bus.route("r")).topics[0], 0, 0)).lag == 0
     await bus.delete_route("r")
     assert (await bus.erase("copies", "nobody", dry_run=True)).records == 0
     assert (await bus.erase("copies", "nobody")).records == 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
@@ -16,6 +16,8 @@ from holdfast.cli.framework.times import parse_group_position
 from holdfast.cli.output.printing import Verbatim, note, quoting, shown_time
 from holdfast.cli.output.progress import ProgressBar
 from holdfast.cli.output.results import Result, Table
+from holdfast.settings.groups import ROUTE_ERRORS
+from holdfast.text.places import format_place
 from holdfast.text.plain_text import readable
 from holdfast.text.record_json import text_or_base64
 from holdfast.text.sizes import counted
@@ -84,6 +86,9 @@ def set_route(
             "--dead-letter", metavar="TOPIC", help="The topic for records that cause an error in the route."
         ),
     ] = None,
+    on_filter_error: Annotated[
+        Literal["keep", "skip"], typer.Option(ROUTE_ERRORS.option, help=ROUTE_ERRORS.help)
+    ] = "keep",
     yes: Yes = False,
 ) -> Result:
     """Create a route, or replace its whole definition.
@@ -118,6 +123,7 @@ def set_route(
             time_basis=time_basis,
             dead_letter=dead_letter,
             exclude=exclude or (),
+            on_filter_error=on_filter_error,
             timeout=session.timeout,
         )
     )
@@ -211,6 +217,25 @@ def seek(
             f"earlier dead letters stay in {route.dead_letter}; discard those whose records the route reads "
             "again, because a redrive would copy these records twice"
         )
+
+
+@command(app, "skip")
+def skip(
+    session: Session,
+    name: Name,
+    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The topic of the record.")],
+    partition: Annotated[int, typer.Argument(min=0, metavar="PARTITION", help="Its partition.")],
+    offset: Annotated[int, typer.Argument(min=0, metavar="OFFSET", help="Its offset.")],
+) -> Result:
+    """Move a route past the record at which it waits, without copying the record.
+
+    `holdfast route describe` prints this command for that record. A later `holdfast route repair`
+    can still copy it.
+    """
+    route = session.call(
+        lambda bus: bus.skip_in_route(name, topic, partition, offset, timeout=session.timeout)
+    )
+    return Result(route, f"route {name} is past {format_place(topic, partition, offset)}")
 
 
 @command(app, "repair", timeout=30.0)
@@ -352,6 +377,7 @@ def _describe(route: holdfast.RouteInfo) -> list[str]:
         "where": route.where,
         "new key": route.new_key,
         "dead letter": route.dead_letter,
+        "on error": "" if route.dead_letter or route.on_filter_error == "keep" else "skip the record",
         "state": f"{route.state}: {route.reason}" if route.reason else route.state,
         "records": f"{_counts(route)}, lag {route.lag:,}",
         "last error": route.last_error,

@@ -8,6 +8,7 @@ import pytest
 
 from holdfast import BacklogLimit, GroupDefinition, Nack, ParkRecord, Retry
 from holdfast.chaos.ports import free_ports
+from holdfast.cluster.state import group_ops, route_ops
 from holdfast.common.held_marks import HELD_MARK
 from holdfast.rpc.telemetry import lag_gauges
 from tests.support.brokers import Client
@@ -254,10 +255,21 @@ async def a_retention_that_is_too_short(scene):
 
 @row("filter_fails", "FilterFails")
 async def a_filter_that_cannot_read_the_value(scene):
-    bus = await group(scene, where="json.total > 1")
+    bus = await group(scene, where="json.total > 1", on_filter_error="skip")
     await bus.receive("billing", wait=0.1)
     yield
     await scene.run("holdfast group update billing --where 'key == \"1\"'")
+    scene.skip(3600)
+
+
+@row("filter_skips")
+async def a_filter_of_the_last_release(scene):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(group_ops, "_with_default_for_errors", lambda wanted, _: wanted)
+        bus = await group(scene, where="json.total > 1")
+    await bus.receive("billing", wait=0.1)
+    finding = yield
+    await scene.run(finding.advice.split("`")[-2])
     scene.skip(3600)
 
 
@@ -300,11 +312,37 @@ async def a_route_with_a_full_target(scene):
 
 
 @row("route_fails", "RouteErrors")
+async def a_route_that_misses_a_field(scene):
+    bus = await route(scene, where="json.total > 1")
+    await bus.publish("orders", b"{}")
+    yield
+    await bus.set_route("copy", "orders", to="copies")
+
+
+@row("route_waits", "RouteWaits")
 async def a_route_that_cannot_read_the_value(scene):
     bus = await route(scene, where="json.total > 1")
     await bus.publish("orders", b"no json")
+    await eventually(lambda: bus.route("copy"), lambda it: it.state == "waiting", interval=0.1)
     yield
     await bus.set_route("copy", "orders", to="copies")
+    await bus.wait_for_route("copy")
+
+
+@row("route_skips")
+async def a_route_of_the_last_release(scene):
+    with pytest.MonkeyPatch.context() as patch:
+        check = route_ops.check_definition
+        patch.setattr(route_ops, "check_definition", lambda given: without_choice(check(given)))
+        bus = await route(scene, where="json.total > 1")
+    await bus.publish("orders", b"no json")
+    yield
+    await bus.set_route("copy", "orders", to="copies", where="json.total > 1")
+
+
+def without_choice(definition):
+    definition.ClearField("keep_filter_errors")
+    return definition
 
 
 @row("routes_double")

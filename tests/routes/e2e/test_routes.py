@@ -155,7 +155,7 @@ def test_commands_and_the_sync_client(holdfast, endpoint):
 async def test_a_restore_keeps_a_route_at_its_position_and_gauges_show_it(tmp_path):
     async with single(tmp_path / "old") as (broker, _), hf.connect(broker.client_address) as bus:
         await create(bus, "a", "b")
-        await bus.set_route("r", "a", to="b", where="json > 0")
+        await bus.set_route("r", "a", to="b", where="json > 0", on_filter_error="skip")
         await bus.publish_many("a", [b"1", b"text"])
         await bus.wait_for_route("r")
         await bus.backup(tmp_path / "backup")

@@ -1,0 +1,178 @@
+"""A filter that a handler has set ends when a deploy removes its `where=`."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from holdfast import GroupDefinition, Record
+from holdfast.client.handlers import starting
+from tests.filters.levels import set_level
+from tests.support.sim_stage import play
+
+EU = "headers.region == 'eu'"
+KINDS = [
+    {"ordering": "partition"},
+    {"ordering": "key"},
+    {"ordering": "key", "fair_by": "key"},
+    {"ordering": "none"},
+]
+
+
+class Deploys:
+    """Starts workers of one group, and notes the regions of the records that each kind of worker handles."""
+
+    def __init__(self, bus, test):
+        self.bus, self.test, self.old, self.new = bus, test, [], []
+
+    async def start(self, where=None, **options):
+        @self.test.subscriber("orders", group="g", where=where, **options)
+        async def ship(region: str):
+            (self.old if where else self.new).append(region)
+
+        member = self.test.members[-1]
+        await self.test.advance(10)
+        return member
+
+    async def stop(self, member):
+        self.test.stop(member)
+        await self.test.advance(10)
+
+    async def publish(self):
+        for region in ("eu", "us"):
+            for key in "abcd":
+                await self.bus.publish("orders", region, key=key, headers={"region": region})
+        await self.test.advance(10)
+
+    async def filter(self):
+        return (await self.bus.group("g")).definition.where
+
+
+@pytest.fixture
+async def deploys(client, test):
+    async with client:
+        await client.create_topic("orders", partitions=2)
+        yield Deploys(client, test)
+
+
+@pytest.mark.parametrize("options", KINDS, ids=str)
+async def test_a_rolling_deploy_skips_nothing_and_sends_old_workers_only_matches(deploys, options, caplog):
+    old = await deploys.start(EU, **options)
+    await deploys.start(**options)
+    await deploys.publish()
+    deploys.test.restart_broker()
+    await deploys.test.advance(100)
+    assert (await deploys.filter(), deploys.old + deploys.new) == (EU, ["eu"] * 4)
+    assert any(
+        "still names it" in it.message for it in caplog.records if it.name.startswith("holdfast.client")
+    )
+    await deploys.stop(old)
+    assert (await deploys.filter(), deploys.new.count("us"), "us" in deploys.old) == (None, 4, False)
+    assert "--where none" not in caplog.text
+
+
+async def test_the_backlog_from_between_two_releases_is_not_filtered(deploys):
+    await deploys.stop(await deploys.start(EU))
+    await deploys.publish()
+    await deploys.start()
+    assert sorted(deploys.new) == ["eu"] * 4 + ["us"] * 4
+    assert (await deploys.bus.group("g")).definition.max_unacked == 50_000
+
+
+async def test_a_deploy_that_is_given_up_leaves_the_filter_at_work(deploys):
+    await deploys.start(EU)
+    new = await deploys.start()
+    await deploys.publish()
+    await deploys.stop(new)
+    assert sum(each.records for each in await deploys.bus.lag("g")) == 0
+    assert (await deploys.filter(), deploys.old + deploys.new) == (EU, ["eu"] * 4)
+
+
+@pytest.mark.parametrize("is_last_release", [False, True])
+async def test_a_rollback_brings_the_filter_back(deploys, monkeypatch, is_last_release):
+    await deploys.stop(await deploys.start(EU))
+    new = await deploys.start()
+    assert await deploys.filter() is None
+    if is_last_release:
+        monkeypatch.setattr(starting, "named_filter", lambda *_: None)
+    await deploys.start(EU, ack_timeout=9)
+    await deploys.publish()
+    assert await deploys.filter() == EU
+    assert sum(each.records for each in await deploys.bus.lag("g")) == 4
+    await deploys.stop(new)
+    assert deploys.old + deploys.new == ["eu"] * 4
+
+
+async def test_the_filter_of_an_operator_stays_even_if_a_handler_has_named_it(deploys, caplog):
+    await deploys.bus.create_group("g", GroupDefinition(topics="orders", where=EU))
+    await deploys.stop(await deploys.start(EU))
+    await deploys.start()
+    await deploys.publish()
+    assert (await deploys.filter(), deploys.new) == (EU, ["eu"] * 4)
+    assert "--where none" in caplog.text
+
+
+async def test_an_operator_takes_a_filter_over_by_changing_it(deploys):
+    await deploys.stop(await deploys.start("key == 'a'"))
+    await deploys.bus.put_group("g", GroupDefinition(topics="orders", where=EU))
+    await deploys.start()
+    assert await deploys.filter() == EU
+
+
+async def test_an_old_filter_stays_until_a_handler_has_named_it(deploys):
+    set_level(deploys.test, 11)
+    await deploys.stop(await deploys.start(EU))
+    for level in (11, 12):
+        set_level(deploys.test, level)
+        new = await deploys.start()
+        await deploys.publish()
+        await deploys.stop(new)
+    assert (await deploys.filter(), deploys.new) == (EU, ["eu"] * 8)
+    await deploys.stop(await deploys.start(EU))
+    await deploys.start()
+    assert await deploys.filter() is None
+
+
+async def test_workers_of_the_last_release_keep_a_filter_and_never_drop_it(deploys, monkeypatch):
+    await deploys.stop(await deploys.start(EU))
+    with monkeypatch.context() as patch:
+        patch.setattr(starting, "named_filter", lambda *_: None)
+        await deploys.start()
+        await deploys.publish()
+        assert (await deploys.filter(), deploys.new) == (EU, ["eu"] * 4)
+        old = await deploys.start(EU)
+    await deploys.start()
+    assert await deploys.filter() == EU
+    await deploys.stop(old)
+    assert await deploys.filter() is None
+
+
+async def test_a_handler_without_a_filter_does_not_end_that_of_its_own_worker(deploys):
+    await deploys.bus.create_topic("returns")
+
+    @deploys.test.subscriber("orders", group="g", where=EU)
+    async def ship(order: Record): ...
+
+    @deploys.test.subscriber("returns", group="g")
+    async def refund(order: Record): ...
+
+    await deploys.publish()
+    assert sum(each.records for each in await deploys.bus.lag("g")) == 0
+
+
+def test_a_deploy_on_three_brokers():
+    async def story(bus, worker):
+        old_worker = worker("a", where=EU)
+        old = await old_worker.__aenter__()
+        async with worker("a") as new:
+            for key in "abcd":
+                await bus.publish("a", "us", key=key, headers={"region": "us"})
+            await asyncio.sleep(10)
+            assert old + new == []
+            await old_worker.__aexit__(None, None, None)
+            await asyncio.sleep(3)
+            assert (old, new) == ([], ["us"] * 4)
+        assert (await bus.group("g")).definition.where is None
+
+    play(story)
