@@ -8,7 +8,7 @@ import grpc
 import pytest
 
 from holdfast.cluster.commands import encode_op
-from holdfast.cluster.results import SameRetries
+from holdfast.cluster.results import AnyRows, SameRetries
 from holdfast.errors import NoLeaderError
 from holdfast.records import encode_batch
 from holdfast.storage import acks, flow_keys, flows, group_members, groups, retries
@@ -85,7 +85,7 @@ async def test_a_group_is_created_changed_listed_and_deleted() -> None:
         assert list(listed.groups) == [changed]
         await served.groups.DeleteGroup(groups_pb2.DeleteGroupRequest(name="g"))
         assert await refused(get(served)) == ("UNKNOWN_GROUP", None)
-        assert set().union(*told) == {"g", SameRetries("g")}
+        assert set().union(*told) == {AnyRows("g"), SameRetries("g")}
 
 
 @pytest.mark.parametrize(

@@ -47,3 +47,14 @@ ACCEPTED |= {
         ),
     }.items()
 }
+_START_TIME = "test_a_start_time_is_reported_exactly_if_retention_removed_a_record_from_it_on"
+ACCEPTED |= {
+    f"tests/replay/test_windows.py::{_START_TIME}[{variant}]": Accepted(
+        "correction", "such a time is an append time by default", message
+    )
+    for variant, message in (
+        ("True-seek", "retention has already removed"),
+        ("True-new group", "Timeout"),
+        ("False-new group", "Timeout"),
+    )
+}
