@@ -58,3 +58,20 @@ ACCEPTED |= {
         ("False-new group", "Timeout"),
     )
 }
+ACCEPTED |= {
+    f"tests/routes/test_repartition_outcomes.py::{test}": Accepted(
+        "correction", "as at any matching record that it cannot copy", "has not copied 2 records"
+    )
+    for test in (
+        "test_publishers_may_move_after_the_repair_of_failed_records",
+        "test_publishers_may_move_after_the_withdrawal_of_failed_records",
+        "test_failed_records_hold_publishers_back_if_no_repair_can_count_them",
+    )
+}
+ACCEPTED |= {
+    test: Accepted("addition", "the client has the new call `skip_in_route`", "skip_in_route")
+    for test in (
+        "tests/client/test_public_names.py::test_the_client_has_exactly_the_public_methods",
+        "tests/testbus/test_every_call.py::test_every_public_call_of_the_client_works",
+    )
+}
