@@ -99,3 +99,9 @@ def test_progress_counts_bytes_of_the_compressed_file() -> None:
     data, seen = gzip.compress(b"x\n" * 100_000), list[int]()
     assert len(list(utf8_lines(io.BytesIO(data), "input", advance=seen.append))) == 100_000
     assert sum(seen) == len(data)
+
+
+@pytest.mark.parametrize("content", [b"a\rb\rc\r", b"a\rb", "a\rb\r".encode("utf-16")])
+def test_lines_that_end_in_a_carriage_return_alone_do_not_become_one_line(content):
+    with pytest.raises(InvalidArgumentError, match=r"carriage return alone; convert them with tr"):
+        read(content)
