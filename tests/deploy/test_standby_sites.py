@@ -27,6 +27,9 @@ def east(pods):
 def west(tmp_path):
     ports = dict(zip(("w1", "w2", "w3"), free_ports(3, run=2), strict=True))
     members = ",".join(f"{name}=127.0.0.1:{port}/{port + 1}" for name, port in ports.items())
+    # Site east has no certificates either, because its settings lack the secure overlay.
+    settings = tmp_path / SETTINGS.name
+    settings.write_text(SETTINGS.read_text().partition("[tls]")[0])
     made = []
     for name, port in ports.items():
         env = {
@@ -37,7 +40,7 @@ def west(tmp_path):
             "HOLDFAST_PEER_LISTEN": f"127.0.0.1:{port + 1}",
             "HOLDFAST_DATA_DIR": str(tmp_path / name),
         }
-        made.append(Process(["serve", "--config", SETTINGS, "--join"], env, port, tmp_path / f"{name}.log"))
+        made.append(Process(["serve", "--config", settings, "--join"], env, port, tmp_path / f"{name}.log"))
     yield made
     kill(made)
 
