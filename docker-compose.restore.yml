@@ -1,5 +1,5 @@
-# Starts n1 alone on restored data, and lets n2 and n3 wait until they are added. Without this file, n2 and n3
-# would found a new, empty cluster. docs/operate/backup.md has the steps.
+# Starts n1 alone on restored data, and lets n2 and n3 wait until they are added.
+# docs/operate/backup.md has the steps.
 
 services:
   n1:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 import holdfast
@@ -14,6 +15,7 @@ from holdfast.chaos.drills.target import LocalTarget
 from holdfast.chaos.processes import LocalCluster
 from holdfast.cluster.configuration import Member
 from holdfast.cluster.recovery import recover
+from holdfast.errors import UnavailableError
 from holdfast.storage.identity import open_existing
 
 _TOPIC = "orders"
@@ -24,11 +26,11 @@ _FOUNDING_S = 2.5
 
 class TwoDisksLost(Drill):
     name = "two-disks-lost"
-    summary = "after a power cut two of three brokers start on empty disks, without auto_found and with it"
+    summary = "after a power cut two of three brokers start on empty disks; they wait, or are told to found"
     needs = frozenset({"local"})
 
     async def run(self, scene: Scene) -> None:
-        with scene.fault("unmount", "n2,n3", "they start empty, without auto_found", recovers=False):
+        with scene.fault("unmount", "n2,n3", "they start empty", recovers=False):
             await _volumes_come_back(scene)
         await scene.until_acked()
         # The load's judge knows one history only, so a second one is founded in another cluster.
@@ -49,7 +51,6 @@ async def _volumes_come_back(scene: Scene) -> None:
     await asyncio.gather(*(target.kill(node) for node in target.nodes))
     for node in others:
         target.place(node, scene.directory / f"unmounted-{node}")
-        target.broker(node).env["HOLDFAST_AUTO_FOUND"] = "false"
         await target.start(node)
     for starting in (others[0], survivor):
         await target.start(starting)
@@ -67,7 +68,7 @@ async def _volumes_come_back(scene: Scene) -> None:
 
 
 async def _survivor_stays_apart(scene: Scene, cluster: LocalCluster) -> None:
-    """Let two empty brokers found a cluster; the third keeps the old records, and is recovered with them."""
+    """Make two empty brokers found a cluster; the third keeps the old records, and is recovered with them."""
     survivor, *others = cluster.brokers.values()
     await asyncio.to_thread(cluster.start)
     old = await _publish(cluster.endpoints, b"old")
@@ -78,6 +79,7 @@ async def _survivor_stays_apart(scene: Scene, cluster: LocalCluster) -> None:
         await asyncio.to_thread(shutil.rmtree, broker.data_dir)
         await asyncio.to_thread(broker.start)
     endpoints = [broker.endpoint for broker in others]
+    await _found(endpoints)
     await _publish(endpoints, b"new")
 
     await asyncio.to_thread(survivor.start)
@@ -94,6 +96,16 @@ async def _survivor_stays_apart(scene: Scene, cluster: LocalCluster) -> None:
         kept = [value for _, value in (await content(bus, _TOPIC)).get(0, [])]
     scene.require(kept == old, "histories-mixed", f"the survivor has {kept}, not the old records")
     scene.facts["survived"] = len(kept)
+
+
+async def _found(endpoints: list[str]) -> None:
+    """Ask brokers that are starting to found a cluster, until they do."""
+    async with asyncio.timeout(30.0):
+        while True:
+            with suppress(UnavailableError):
+                await holdfast.connect(endpoints).found_cluster()
+                return
+            await asyncio.sleep(0.2)
 
 
 async def _publish(endpoints: list[str], prefix: bytes) -> list[bytes]:

@@ -110,8 +110,8 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def FoundCluster(self, request, context):
-        """Founds a cluster whose brokers run without `auto_found`. Any of them accepts the call, and all of them must
-        be running and empty. The call changes nothing in a cluster that is already founded.
+        """Founds a cluster of empty brokers. Any of them accepts the call. A majority must be running, or all of them
+        without `auto_found`. The call changes nothing in a cluster that is already founded.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

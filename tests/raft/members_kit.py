@@ -76,3 +76,13 @@ def begin_removal():
     call = SimCall(b"", leader.node_id, cluster.world.now)
     leader.engine.reconfigure(lambda old: old.without(departing.node_id), call, cluster.world.now + 1)
     return cluster, leader, other, departing
+
+
+def found_by_majority(cluster, node_id):
+    """Ask a node to found the cluster without the members that are down, as soon as it can."""
+    engine = cluster.nodes[node_id].engine
+    assert cluster.run_until(lambda: engine.status().waits_for_founding)
+    call = SimCall(b"", node_id, cluster.world.now)
+    engine.found(call, cluster.world.now + 1)
+    assert cluster.run_until(lambda: call.done is not None)
+    assert call.ok

@@ -15,7 +15,7 @@ from holdfast.cluster.recovery import begin_history
 from holdfast.errors import FailedPreconditionError, UnavailableError
 from holdfast.storage.port import Table
 
-from .members_kit import configuration, level, votes
+from .members_kit import configuration, found_by_majority, level, votes
 
 TODAY = EngineSettings(max_level=LATEST)
 BY_COMMAND = replace(TODAY, auto_found=False)
@@ -93,6 +93,7 @@ def test_a_new_cluster_has_its_id_and_the_newest_level_before_its_first_write(no
 def test_a_founder_may_come_late_and_with_the_release_before(late_level):
     cluster = SimCluster(3, settings=TODAY, start=False)
     start(cluster, "n1", "n2")
+    found_by_majority(cluster, "n1")
     first = first_write(cluster)
     assert first.level == LATEST - 1
     cluster.install("n3", late_level)
@@ -187,6 +188,7 @@ def test_a_survivor_stays_apart_from_the_cluster_that_two_empty_brokers_found(ol
     rows = lose_two_disks(cluster, leader_changes)
     cluster.settings = TODAY
     start(cluster, "n2", "n3")
+    found_by_majority(cluster, "n2")
     first_write(cluster)
     survivor = cluster.start("n1")
     for number in range(30):
@@ -215,6 +217,7 @@ def test_a_survivor_without_an_id_is_foreign_from_the_entry_at_which_the_others_
     cluster.wipe("n3")
     cluster.settings = TODAY
     start(cluster, "n2", "n3")
+    found_by_majority(cluster, "n2")
     assert cluster.run_until(lambda: cluster.leader() is not None)
     leader = cluster.leader()
     # The survivor links with the follower before that has an id, so only the follower can notice later.
@@ -236,6 +239,7 @@ def test_a_survivor_that_comes_during_the_founding_stays_apart(seed, meets_the_l
     cluster = TwoHistories(3, seed=seed, settings=TODAY)
     rows = lose_two_disks(cluster)
     start(cluster, "n2", "n3")
+    found_by_majority(cluster, "n2")
     assert cluster.run_until(lambda: cluster.leader() is not None)
     leader = cluster.leader().node_id
     if not meets_the_leader:
@@ -263,6 +267,7 @@ def test_a_survivor_does_not_follow_empty_brokers_that_write_without_an_id():
         cluster.install(node_id, LATEST)
         cluster.nodes[node_id].engine.core.founding._has_operations = True
         cluster.nodes[node_id].engine.core.automatic_changes._next_look = float("inf")
+    found_by_majority(cluster, "n2")
     cluster.elect()
     survivor = cluster.start("n1")
     for number in range(30):
@@ -270,6 +275,38 @@ def test_a_survivor_does_not_follow_empty_brokers_that_write_without_an_id():
         cluster.run_for(0.1)
     assert survivor.failure is None
     assert log_rows(cluster, "n1") == rows
+
+
+def test_two_emptied_brokers_wait_for_the_survivor():
+    cluster = SimCluster(3, settings=TODAY)
+    rows = lose_two_disks(cluster)
+    cluster.start("n2")
+    cluster.run_for(5.0)
+    assert "a majority" in found(cluster, "n2").error.message
+    cluster.start("n3")
+    cluster.run_for(60.0)
+    assert cluster.leader() is None
+    assert status(cluster, "n2").waits_for_founding
+    cluster.start("n1")
+    cluster.run_for(5.0)
+    assert isinstance(found(cluster, "n2").error, FailedPreconditionError)
+    assert (cluster.leader(), log_rows(cluster, "n1")) == (None, rows)
+
+
+def test_a_request_leaves_a_running_survivor_time_to_answer():
+    cluster = SimCluster(3, settings=TODAY)
+    lose_two_disks(cluster)
+    start(cluster, "n2", "n3")
+    cluster.run_for(TODAY.birth_wait / 2)
+    assert isinstance(found(cluster, "n2").error, UnavailableError)
+
+
+def test_the_last_founder_ends_the_wait():
+    cluster = SimCluster(3, settings=TODAY, start=False)
+    start(cluster, "n1", "n2")
+    cluster.run_for(5.0)
+    cluster.start("n3")
+    assert first_write(cluster).level == LATEST
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
@@ -324,6 +361,7 @@ def test_a_broker_that_was_catching_up_stays_apart_from_another_history():
     cluster.wipe("n2")
     cluster.wipe("n3")
     start(cluster, "n2", "n3")
+    found_by_majority(cluster, "n2")
     first_write(cluster)
     for _ in range(3):  # The new history reaches the term of the old one.
         cluster.restart(cluster.elect().node_id)

@@ -16,6 +16,8 @@ from holdfast.storage.port import Table
 from holdfast.storage.rejoin_state import Membership
 from holdfast.v1 import peer_pb2
 
+from .members_kit import found_by_majority
+
 CARELESS = dataclasses.replace(ALL, joining_does_not_vote=False)
 
 
@@ -251,6 +253,9 @@ def test_birth_with_a_majority(nodes: int) -> None:
     sim.run_for(3.0)
     assert not any(is_voter(sim, node_id) for node_id in majority[:-1])
     sim.start(majority[-1])
+    sim.run_for(3.0)
+    assert not any(is_voter(sim, node_id) for node_id in majority)
+    found_by_majority(sim, majority[0])
     sim.elect(limit=3.0)
     assert sim.publish(b"first").ok
     late = others(sim, *majority)
@@ -267,7 +272,7 @@ def test_a_node_born_and_restarted_is_a_voter_still() -> None:
     sim = SimCluster(3, seed=5, start=False)
     for node_id in ("n1", "n2"):
         sim.start(node_id)
-    assert sim.run_until(lambda: is_voter(sim, "n1"))
+    found_by_majority(sim, "n1")
     sim.run_for(0.01)
     sim.restart("n1")
     assert is_voter(sim, "n1")

@@ -20,6 +20,7 @@ from holdfast.operations.checkup import check_up
 from holdfast.operations.sites import of_sites, site_lines
 from holdfast.rpc.features.archive.bucket import MemoryBucket
 from holdfast.rpc.features.archive.engine import Archive
+from tests.raft.members_kit import found_by_majority
 from tests.support.sim_stage import OPTIONS
 
 
@@ -176,6 +177,7 @@ def test_a_standby_can_be_added_while_the_last_founder_is_starting():
     cluster = SimCluster(settings=settings, machine=StateMachine, spares=1, sites=sites, start=False)
     for node_id in ("n1", "n2", "n4"):
         cluster.start(node_id)
+    found_by_majority(cluster, "n1")
     cluster.run_for(5)
 
     async def work(bus):

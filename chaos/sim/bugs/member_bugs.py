@@ -17,6 +17,7 @@ from holdfast.cluster.raft.membership.changes import Changes
 from holdfast.cluster.raft.membership.departures import Departures
 from holdfast.cluster.raft.membership.founding import Founding
 from holdfast.cluster.raft.membership.histories import Histories
+from holdfast.cluster.raft.membership.rejoin import Rejoin
 from holdfast.cluster.raft.membership.roster import Roster
 from holdfast.cluster.state import machine
 from holdfast.cluster.state.machine import Applied, StateMachine
@@ -156,6 +157,11 @@ def _any_history() -> AbstractContextManager[None]:
     )
 
 
+def _majority_founds() -> AbstractContextManager[None]:
+    """Empty brokers found a cluster as soon as they are a majority."""
+    return replaced(Rejoin, "knows_founder", lambda rejoin: True)
+
+
 def _writes_before_id() -> AbstractContextManager[None]:
     """A new cluster takes records first, and gets its id when its feature level rises."""
     cores: dict[object, RaftCore] = {}
@@ -175,6 +181,7 @@ def _writes_before_id() -> AbstractContextManager[None]:
 
 PLANTED = (
     Planted("any_history", "brokers replicate to those of another history", _any_history),
+    Planted("majority_founds", "an empty majority founds a cluster unasked", _majority_founds),
     Planted("writes_before_id", "a new cluster takes records before it has an id", _writes_before_id),
     Planted("rule_without_level", "new brokers apply new rules below their level", _rule_without_level),
     Planted("two_changes", "members change again before the last change is committed", _two_changes),

@@ -25,7 +25,7 @@ PROMISES: dict[str, str] = {
     "unhandled-error": "No error of ours ends in a loop's handler.",
     "history-unnamed": "A new cluster has its history id before it applies an operation.",
     "histories-mixed": "Different histories have different ids, and do not change each other's logs.",
-    "founded-unasked": "Without auto_found, empty brokers elect no leader before an operator asks for it.",
+    "founded-unasked": "Empty brokers elect no leader unasked, unless all are empty and have auto_found.",
     # After the last fault.
     "majority-stuck": "A majority of the voters takes records while the other brokers stay dead.",
     "no-recovery": "The cluster is whole again within its time, and its replicas the same.",

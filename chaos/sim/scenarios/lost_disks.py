@@ -7,8 +7,9 @@ Each fault of the plan is a power cut after which a majority of the brokers star
   first of them.
 * ``lose_all``: no broker keeps its disk.
 
-With an ``amount`` below one fifth the brokers run without ``auto_found``, and wait for the operator. In the
-end the operator gives the old history up and empties the disks that were kept.
+With an ``amount`` below one fifth the brokers run without ``auto_found``, and wait for the operator. From two
+fifths on, a hasty operator asks the empty majority to found a cluster. In the end the operator gives the old
+history up and empties the disks that were kept.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ _OPTIONS = ClientOptions(trace_context=False, timeout=2.0, connect_timeout=5.0, 
 _APART_S = 3.0
 _RECOVERY_S = 30.0
 _BY_COMMAND_BELOW = 0.2
+_HASTY_FROM = 0.4
 
 
 class _Unheard(Asked):
@@ -111,12 +113,13 @@ class LostDisks(Scenario):
         self._losses += 1
         cluster.settings = replace(cluster.settings, auto_found=fault.amount >= _BY_COMMAND_BELOW)
         self._start_empty(lost)
-        cluster.run_for(fault.span)
+        asked = lost if kept and fault.amount >= _HASTY_FROM else []
+        self._run_asking(asked, fault.span)
         for node_id in kept:
             if fault.amount > 0.5:
                 cluster.network.cut(node_id, lost[0], notice_after=0.0)
             cluster.start(node_id)
-        cluster.run_for(_APART_S)
+        self._run_asking(asked, _APART_S)
         cluster.network.heal_all()
         cluster.run_for(1.0)
 
@@ -126,12 +129,24 @@ class LostDisks(Scenario):
                     "histories-mixed", f"the log of {node_id} has changed, without a majority of its own"
                 )
         leader = cluster.leader()
-        if leader is not None and not cluster.settings.auto_found:
+        if leader is not None and not asked and (kept or not cluster.settings.auto_found):
             self.violate("founded-unasked", f"{leader.node_id} leads, and nobody has founded the cluster")
         if kept:
             # Empty brokers that have heard of the old history wait for it: then all begin anew.
             founded = leader is not None and leader.progress is not None and leader.progress.history
             self._start_empty(kept if founded else cluster.ids)
+
+    def _run_asking(self, node_ids: list[str], seconds: float) -> None:
+        """Let time pass, in which the operator keeps asking these brokers to found the cluster."""
+        cluster = self.cluster
+        end = cluster.world.now + seconds
+        while node_ids and cluster.world.now + _PAUSE_S < end:
+            cluster.run_for(_PAUSE_S)
+            for node_id in node_ids:
+                engine = cluster.nodes[node_id].engine
+                if engine is not None and engine.core.rejoin.waits_for_founding:
+                    engine.found(_Unheard(), end)
+        cluster.run_for(end - cluster.world.now)
 
     def _start_empty(self, node_ids: list[str]) -> None:
         for node_id in node_ids:

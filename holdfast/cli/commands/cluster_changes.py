@@ -62,9 +62,9 @@ def register(app: typer.Typer) -> None:
 
 @command(timeout=30.0)
 def found(session: Session) -> Result:
-    """Form a new cluster from brokers that run with auto_found=false.
+    """Form a new cluster from empty brokers that wait.
 
-    All brokers must be running and have no data.
+    A majority of the brokers must be running, or all of them with auto_found=false. None may have data.
     """
     from holdfast.cli.actions.cluster_waiting import found_when_up
 

@@ -95,7 +95,7 @@ WANTED: dict[str, set[str]] = {
     "a switch of sites": {"switch_at_once", "demotion_sent_early"},
     "members change": {"two_changes", "votes_of_old", "any_directory"},
     "a minority decides, or a majority cannot": {"last_of_two_leads", "removal_sent_early"},
-    "histories are mixed up": {"any_history", "writes_before_id"},
+    "histories are mixed up": {"any_history", "majority_founds", "writes_before_id"},
     "releases apply one log by different rules": {"rule_without_level"},
     "a record is used up twice": {"settle_twice", "transaction_forgets"},
     "clients of a restored cluster": {"client_ignores_history", "old_acks_count"},

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 from holdfast.chaos.processes import LocalCluster
+from holdfast.cli.run import run
 from holdfast.cluster.levels import LATEST
+from tests.support.waiting import eventually_sync
 
 
 @pytest.mark.release
@@ -52,5 +54,22 @@ def test_only_an_administrator_founds_and_only_once(tmp_path):
         again = command("found")
         assert again.returncode != 0
         assert "its data is on n1" in again.stderr
+    finally:
+        cluster.kill_all()
+
+
+def test_two_of_three_brokers_say_whom_they_wait_for_and_found_on_request(tmp_path, capsys):
+    cluster = LocalCluster(tmp_path, secure=False)
+    first, second, _ = cluster.brokers.values()
+    at = ["--endpoint", first.endpoint]
+    try:
+        first.start()
+        second.start()
+        eventually_sync(lambda: "is empty, and waits for n3" in first.log_tail(50), explain=first.log_tail)
+        assert run(["cluster", "status", *at]) == 1
+        assert "are empty, and wait for n3" in " ".join("".join(capsys.readouterr()).split())
+        assert run(["cluster", "found", *at]) == 0
+        assert "the cluster is founded" in capsys.readouterr().out
+        assert run(["topic", "create", "orders", *at]) == 0
     finally:
         cluster.kill_all()
