@@ -64,7 +64,7 @@ def register(app: typer.Typer) -> None:
 def found(session: Session) -> Result:
     """Form a new cluster from empty brokers that wait.
 
-    A majority of the brokers must be running, or all of them with auto_found=false. None may have data.
+    A majority of the brokers must be running, or all of them with auto_found=false. They must be empty.
     """
     from holdfast.cli.actions.cluster_waiting import found_when_up
 
