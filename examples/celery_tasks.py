@@ -10,7 +10,7 @@ app = Celery("shop", broker=os.environ.get("CELERY_BROKER_URL", "redis://127.0.0
 
 # Made once, before the worker forks its pool.
 bus = holdfast.connect_sync(os.environ.get("HOLDFAST_ENDPOINTS", "127.0.0.1:7450"))
-bus.create_topic("shipments", partitions=3, idempotency_ttl="1h", if_not_exists=True)
+bus.create_topic("shipments", partitions=3, if_not_exists=True)
 
 
 @app.task(acks_late=True)

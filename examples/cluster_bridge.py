@@ -16,7 +16,7 @@ async def bridge(source: holdfast.Client, target: holdfast.Client, topic: str, n
     """Copy each record once, in the order of its key. ``name`` must stay the same across restarts."""
     # An empty value deletes its key only if the target is compacted too.
     compact_after = (await source.topic(topic)).compact_after
-    await target.create_topic(topic, idempotency_ttl="1h", compact_after=compact_after, if_not_exists=True)
+    await target.create_topic(topic, compact_after=compact_after, if_not_exists=True)
 
     # The source delivers a record again unless the handler has returned, and the target drops the repeat.
     @source.subscriber(topic, group=name, ordering="key", concurrency=100)

@@ -101,16 +101,18 @@ class PartitionInfo(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., bytes: _Optional[int] = ..., removed_records: _Optional[int] = ...) -> None: ...
 
 class CreateTopicRequest(_message.Message):
-    __slots__ = ("name", "partitions", "limits", "if_not_exists")
+    __slots__ = ("name", "partitions", "limits", "if_not_exists", "refuse_idempotency_keys")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     IF_NOT_EXISTS_FIELD_NUMBER: _ClassVar[int]
+    REFUSE_IDEMPOTENCY_KEYS_FIELD_NUMBER: _ClassVar[int]
     name: str
     partitions: int
     limits: TopicLimits
     if_not_exists: bool
-    def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[TopicLimits, _Mapping]] = ..., if_not_exists: bool = ...) -> None: ...
+    refuse_idempotency_keys: bool
+    def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[TopicLimits, _Mapping]] = ..., if_not_exists: bool = ..., refuse_idempotency_keys: bool = ...) -> None: ...
 
 class GetTopicRequest(_message.Message):
     __slots__ = ("name", "to_publish")

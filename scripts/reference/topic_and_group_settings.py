@@ -70,11 +70,12 @@ def section() -> str:
 
 def _row(setting: Setting, *other_names: str) -> tuple[str, ...]:
     default = setting.format(setting.default)
+    initial = "" if setting.initial is None else f"`{setting.format(setting.initial)}`. "
     return (
         ", ".join(f"`{name}`" for name in (setting.option, setting.key, *other_names)),
         markdown.inline(setting.help)
         + (" It cannot be changed later." if setting.fixed else "")
         + (f" It needs feature level {setting.level}." if setting.level > LOWEST_SERVED else ""),
-        (f"`{default}`" if default else "") + (f": {setting.zero}" if setting.zero else ""),
+        initial + (f"`{default}`" if default else "") + (f": {setting.zero}" if setting.zero else ""),
         setting.allowed or ("a list of " if setting.unit.is_list else "") + f"`{setting.unit.metavar}`",
     )

@@ -137,10 +137,10 @@ async def test_the_last_administrator_can_be_replaced_in_one_run(bus):
 
 
 @pytest.mark.parametrize(
-    ("line", "stops"), [("", True), ('idempotency_ttl = "none"', True), ('idempotency_ttl = "1h"', False)]
+    ("line", "stops"), [("", False), ('idempotency_ttl = "none"', True), ('idempotency_ttl = "1h"', False)]
 )
 async def test_the_removal_of_an_idempotency_ttl_warns_that_outboxes_stop(line, stops):
     async with empty_cluster() as bus:
-        await bus.create_topic("orders", idempotency_ttl="1d")
+        await bus.create_topic("orders", idempotency_ttl="2d")
         (change,), _ = await plan_of(bus, f"[topics.orders]\n{line}", strict=True)
     assert ("all outboxes stop publishing" in str(change.warnings)) == stops

@@ -39,7 +39,9 @@ Place = tuple[int, int, bool]
 async def with_topic(served: Served, ttl_ms: int = HOUR_MS) -> None:
     limits = topics_pb2.TopicLimits(idempotency_ttl_ms=ttl_ms)
     await served.topics.CreateTopic(
-        topics_pb2.CreateTopicRequest(name="t", partitions=PARTITIONS, limits=limits)
+        topics_pb2.CreateTopicRequest(
+            name="t", partitions=PARTITIONS, limits=limits, refuse_idempotency_keys=not ttl_ms
+        )
     )
 
 

@@ -69,7 +69,7 @@ async def test_a_missing_topic_fails_as_in_production() -> None:
 async def test_the_test_bus_refuses_the_same_publishes_as_production() -> None:
     async with TestBus(shop.bus) as test:
         bus = shop.bus
-        await bus.create_topic("small", max_record_bytes=10)
+        await bus.create_topic("small", max_record_bytes=10, idempotency_ttl="none")
         with pytest.raises(TopicExistsError):
             await bus.create_topic("small")
         refused: list[tuple[type[Exception], Any]] = [

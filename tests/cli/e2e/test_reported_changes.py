@@ -79,7 +79,7 @@ def test_update_topic_warns_only_of_settings_that_it_clears_implicitly(bus, capl
 
 
 def test_the_error_about_idempotency_keys_recommends_change_topic(bus):
-    bus.create_topic("keyless")
+    bus.create_topic("keyless", idempotency_ttl="none")
     with pytest.raises(FailedPreconditionError, match=r"change_topic\('keyless', idempotency_ttl="):
         bus.publish("keyless", b"x", idempotency_key="k")
 

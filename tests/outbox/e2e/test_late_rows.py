@@ -76,7 +76,7 @@ async def test_each_cause_shows_in_doctor_console_and_metrics_until_it_is_fixed(
                 float(it.split()[-1]) // 600 for it in lines if it.startswith("holdfast_outbox_oldest")
             )
 
-        await bus.create_topic("windowless")
+        await bus.create_topic("windowless", idempotency_ttl="none")
         await bus.create_topic("strict", idempotency_ttl_ms="1d")
         await bus.set_schema("strict", {"type": "string"})
         async with relaying(bus, tmp_path):

@@ -126,7 +126,7 @@ async def test_a_topic_without_a_window_is_refused(tmp_path: Path, caplog: pytes
     outbox.put(watch, "orders", b"v")
     watch.commit()
     async with holdfast.testing.embedded() as bus:
-        await bus.create_topic("orders", partitions=1)
+        await bus.create_topic("orders", partitions=1, idempotency_ttl="none")
         relay = Relay(bus, outbox, lambda: sqlite3.connect(tmp_path / "db"), poll=0.02)
         task = asyncio.create_task(relay.run())
         with caplog.at_level(logging.WARNING):

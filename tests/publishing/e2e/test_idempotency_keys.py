@@ -50,7 +50,7 @@ async def test_concurrent_keyed_and_plain_publishes_get_the_right_acks() -> None
 
 async def test_a_window_can_be_opened_and_closed() -> None:
     async with holdfast.testing.embedded() as bus:
-        await bus.create_topic("t")
+        await bus.create_topic("t", idempotency_ttl="none")
         with pytest.raises(FailedPreconditionError, match="no idempotency_ttl"):
             await bus.publish("t", b"v", idempotency_key="a")
         for wrong in (-1, 999, 604_800_001):
