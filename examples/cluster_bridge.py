@@ -27,7 +27,7 @@ async def bridge(source: holdfast.Client, target: holdfast.Client, topic: str, n
             record.key,
             # Holdfast's own headers name groups and offsets, which mean something else in the target.
             headers=[header for header in record.headers if not header[0].startswith("holdfast-")],
-            timestamp=record.timestamp_us,
+            timestamp=record.timestamp,
             # A restored cluster gives old offsets to new records, so the append time is part of the key.
             idempotency_key=f"{name}/{record.partition}/{record.offset}/{record.append_time_us}",
         )

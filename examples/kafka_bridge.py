@@ -11,6 +11,7 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from datetime import UTC, datetime
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Message, Producer, TopicPartition
 
@@ -59,7 +60,7 @@ def from_kafka(bus: holdfast.SyncClient, source: str, target: str) -> None:
                         message.value() or b"",
                         message.key() or None,
                         headers=[(header, value or b"") for header, value in message.headers() or ()],
-                        timestamp=time_ms * 1000 if time_ms > 0 else None,
+                        timestamp=datetime.fromtimestamp(time_ms / 1000, UTC) if time_ms > 0 else None,
                     )
                     offsets[message.partition()] = message.offset() + 1
                 transaction.consume(checkpoint)

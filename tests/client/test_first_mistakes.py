@@ -93,7 +93,7 @@ async def test_a_testbus_takes_the_clients_settings_of_a_topic(caplog):
         ("transaction", "seconds", 900_000_000),
     ],
 )
-async def test_an_event_time_in_another_unit_is_warned_of_once(bus, caplog, call, unit, timestamp):
+async def test_an_event_time_in_another_unit_is_refused(bus, caplog, call, unit, timestamp):
     async def publish(time):
         if call == "many":
             await bus.publish_many("billing.events", ["v"], timestamps=[time])
@@ -108,7 +108,6 @@ async def test_an_event_time_in_another_unit_is_warned_of_once(bus, caplog, call
     for fine in (1_790_000_000_000_000, 0, "1970-01-02T00:00Z"):
         await publish(fine)
     assert caplog.messages == []
-    await publish(timestamp)
-    await publish(timestamp + 1)
-    (message,) = caplog.messages
-    assert f"looks like {unit}" in message
+    for time in timestamp, timestamp + 1:
+        with pytest.raises(holdfast.InvalidArgumentError, match=f"looks like {unit}"):
+            await publish(time)

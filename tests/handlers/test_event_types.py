@@ -260,19 +260,6 @@ def test_a_union_with_a_discriminator_is_taken():
         assert decoder_for(envelope)(b'{"event": {"cents": -1}}').event == Out(cents=-1)
 
 
-def test_a_secret_that_becomes_stars_gets_one_warning(caplog):
-    class Reset(pydantic.BaseModel):
-        text: str = "*" * 10
-        codes: list[pydantic.SecretStr]
-
-    to_value(Reset(codes=[]))
-    assert not caplog.text
-    for _ in range(2):
-        to_value({"mail": Reset(codes=["481516"])})
-    assert caplog.text.count("stored as stars") == 1
-    assert "481516" not in caplog.text
-
-
 @pytest.mark.parametrize("kinds", [[Paid], [Paid, Cancelled], [Paid | Cancelled]])
 @pytest.mark.parametrize("options", [{}, {"ordering": "key"}, {"semantics": "exactly_once"}])
 async def test_unknown_types_can_be_skipped_but_broken_records_cannot(test, bus, kinds, options, caplog):

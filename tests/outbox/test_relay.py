@@ -212,3 +212,19 @@ async def test_a_cancelled_relay_leaves_the_programs_own_records_of_its_topic(tm
         is_reachable.set()
         await own
         assert [record.value for record in test.records("orders")] == [b"row", b"own"]
+
+
+async def test_a_stored_row_with_a_time_in_seconds_is_still_published(tmp_path):
+    """Release 1.4 has let ``put`` store such a row."""
+    bus, outbox = connect(), SqliteOutbox()
+    with closing(sqlite3.connect(tmp_path / "db")) as database, database:
+        outbox.create(database)
+        outbox.put(database, "orders", b"1", timestamp="1970-01-01T00:30Z")
+    async with TestBus(bus, patience=60) as test:
+        await bus.create_topic("orders")
+        relay = Relay(bus, outbox, lambda: sqlite3.connect(tmp_path / "db"), poll=30)
+        running = asyncio.create_task(relay.run())
+        await test.advance(1)
+        assert [record.timestamp_us for record in test.records("orders")] == [1_800_000_000]
+        relay.stop()
+        await running

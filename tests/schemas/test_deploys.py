@@ -98,9 +98,9 @@ async def test_both_checks_name_a_renamed_field_unless_the_type_reads_the_old_na
 
 
 async def test_a_publisher_is_warned_once_of_a_value_that_does_not_round_trip(bus, caplog):
-    excluding, counting = create_model("Sale", cents=(int, Field(0, exclude=True))), order(("count", int))
-    await bus.publish_many("t", [excluding(), *[excluding(cents=9), counting(Decimal(1), 1.5)] * 9])
-    assert caplog.text.count("Sale.cents gets another value") == caplog.text.count("$.count") == 1
+    excluding = create_model("Sale", cents=(int, Field(0, exclude=True)))
+    await bus.publish_many("t", [excluding(), *[excluding(cents=9)] * 9])
+    assert caplog.text.count("Sale.cents gets another value") == 1
 
 
 async def test_a_default_or_example_that_differs_at_each_start_uses_up_no_versions(bus):

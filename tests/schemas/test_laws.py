@@ -128,9 +128,7 @@ async def test_all_readers_get_the_published_value_or_a_warning_is_logged(rng, b
     field, alias = draw_kind(rng, "pydantic"), rng.choice(["serialization_alias", "validation_alias"])
     lossy = draw_event(rng, "pydantic", None).changed(net=Member(field, (field.draw(rng),), (alias,)))
     for value in (lossy.draw(rng) for _ in range(3)):
-        encoded = to_value(value)
-        is_same = reads(lossy.cls, encoded) and decoder_for(lossy.cls)(encoded) == value
-        assert is_same or caplog.text.count("net is written as") == 1
+        assert decoder_for(lossy.cls)(to_value(value)) == value
 
 
 def compatible_change(rng, events, name):

@@ -1,4 +1,4 @@
-"""A new topic remembers idempotency keys for a day, however it is created. Existing topics stay as they are."""
+"""A new topic remembers idempotency keys for a day, however it is created. Existing topics do not change."""
 
 import pytest
 

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from holdfast.client.model.times import EventTimes
 from holdfast.client.model.types import Record
 from holdfast.client.publishing.commit import MAX_BYTES
 from holdfast.client.publishing.transaction import Transaction
@@ -43,7 +42,6 @@ class Scripted:
     def __init__(self, *answers: bus_pb2.TransactResponse | HoldfastError) -> None:
         self.answers = deque(answers)
         self.link = LinkState(now=lambda: 0.0)
-        self.event_times = EventTimes()
         self.requests: list[bus_pb2.TransactRequest] = []
         self.before: deque[Any] = deque()
 

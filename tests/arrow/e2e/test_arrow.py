@@ -170,7 +170,7 @@ def test_serializers_for_json_do_not_change_a_column(bus, topic):
         "host": "127.0.0.1",
         "file": "a",
     }
-    bus.publish(topic, Visit(**row, password="x"))
+    bus.publish(topic, Visit(**row, password="x").model_dump_json())
     assert values(scan(bus, topic, value=Visit)) == [row | {"password": "*" * 10}]
 
 

@@ -6,7 +6,6 @@ import asyncio
 from typing import Any, cast
 
 from holdfast import Ack
-from holdfast.client.model.times import EventTimes
 from holdfast.client.options import ClientOptions
 from holdfast.client.publishing.producers import Producers
 from holdfast.client.transport.backoff import Backoff
@@ -30,7 +29,6 @@ class Rig:
 
     address = "broker:7450"
     history = KnownHistory()
-    event_times = EventTimes()
     effects = Effects(jitter=lambda: 0.0)
     link = LinkState(now=lambda: 0.0)
 
