@@ -100,10 +100,10 @@ def test_the_common_mistakes_are_refused_and_their_cures_work():
         def topic(*arguments):
             assert run(["topic", *arguments, "--endpoint", address]) == 0
 
-        topic("create", "payments")
+        topic(*CREATE_TOPIC[1:], "--idempotency-ttl", "none")
         with pytest.raises(grpc.RpcError, match="idempotency"):
             bus.Publish(request_for(b"a"))
-        topic("update", *CREATE_TOPIC[2:])
+        topic("update", "payments", "--idempotency-ttl", "1h")
         bus.Publish(request_for(b"a"))
 
         numbered = {"topic": "payments", "records": [{"value": b"b"}], "producer_id": 7}

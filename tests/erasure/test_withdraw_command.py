@@ -253,6 +253,7 @@ def test_a_guarded_topic_is_refused_and_a_guarded_target_is_named(shop, setting,
 
 
 def test_the_question_follows_warnings_of_idempotency_keys_and_of_a_failing_condition(shop):
+    shop.bus.change_topic("a", idempotency_ttl="none")
     assert "warning" not in shop(f"{LINE} --dry-run").err
     shop.bus.change_topic("a", idempotency_ttl_ms=60_000)
     shop.bus.publish("a", b"no JSON")
