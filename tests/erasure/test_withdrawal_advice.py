@@ -75,6 +75,7 @@ def test_the_warning_after_the_import_of_a_deleted_topic_names_them_too(advice, 
 
 def test_newer_records_and_a_backfill_get_no_such_warning(advice, garbage):
     repartition(advice, "orders", "orders.v2")
+    advice.bus.change_topic("orders.v2", idempotency_ttl="none")
     advice.bus.publish("orders.v2", {"n": 99}, timestamp=advice.bus.topic("idle").created_at)
     advice.publish("orders.v2")
     preview = advice.bus.withdraw(

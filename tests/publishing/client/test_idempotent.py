@@ -146,7 +146,7 @@ async def test_a_publish_to_an_unknown_topic_fails_until_it_is_created() -> None
             await bus.publish("t", b"v", idempotency_key="a")
         assert bus._session is not None
         await bus.flush()
-        assert bus._session.keyed._queues == {}, "topics that are not there take no memory"
+        assert bus._session.keyed.queues == {}, "topics that are not there take no memory"
         await bus.create_topic("t")
         assert (await bus.publish("t", b"v", idempotency_key="a")).offset == 0
         cluster.faults.append("unknown topic")
