@@ -155,7 +155,7 @@ async def test_an_event_that_is_sent_again_is_stored_once_and_may_get_an_empty_a
 
 @pytest.mark.parametrize("compact_after_ms", [0, 3_600_000])
 async def test_an_event_comes_back_as_it_went_in(http, bus, compact_after_ms):
-    await bus.create_topic("events", partitions=1, compact_after_ms=compact_after_ms)
+    await bus.create_topic("events", partitions=1, compact_after_ms=compact_after_ms, idempotency_ttl="none")
     contents = [{}, *({"data": each} for each in (None, "", "123", 0, {"a": [1]}))]
     contents += [{"data_base64": each} for each in ("", "MTIz", "/w==", "bnVsbA==")]
     types = [{}, *({"datacontenttype": each} for each in ("application/json", "text/plain", "image/png"))]
