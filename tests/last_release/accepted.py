@@ -75,3 +75,26 @@ ACCEPTED |= {
         "tests/testbus/test_every_call.py::test_every_public_call_of_the_client_works",
     )
 }
+ACCEPTED |= {
+    test: Accepted("correction", 'create the topic with `idempotency_ttl="none"`', "DID NOT RAISE")
+    for test in (
+        "tests/docs/test_grpc.py::test_the_common_mistakes_are_refused_and_their_cures_work",
+        "tests/docs/test_publishing_guide.py::test_a_repeated_idempotency_key_stores_nothing",
+        "tests/publishing/e2e/test_idempotency_keys.py::test_a_window_can_be_opened_and_closed",
+        "tests/testbus/test_stand_in.py::test_the_test_bus_refuses_the_same_publishes_as_production",
+    )
+}
+ACCEPTED |= {
+    f"tests/client/test_first_mistakes.py::test_an_event_time_in_another_unit_is_warned_of_once[{variant}]": (
+        Accepted("correction", "a `timestamp` that looks like seconds", "looks like")
+    )
+    for variant in (
+        "publish-seconds-1790000000",
+        "keyed-milliseconds-1790000000000",
+        "many-nanoseconds-1790000000000000000",
+        "transaction-seconds-900000000",
+    )
+}
+ACCEPTED["tests/arrow/e2e/test_arrow.py::test_serializers_for_json_do_not_change_a_column"] = Accepted(
+    "correction", "refuse such an object", "stored as stars"
+)
