@@ -243,7 +243,7 @@ async def test_mixed_readers_finish_within_a_cache_that_is_too_small_kafka_19763
     places = await fill(system, width=2 * MIN_CHUNKS)
     cache, bus, start = system.node.chunks, system.bus, event_time(2)
     cache.max_bytes, later = 0, [place for place in places if place[1] >= 2]
-    await define(system, start=start, **kind)
+    await define(system, start=start, time_basis="record", **kind)
     await bus.create_topic("copy", partitions=1)
     await bus.set_route("r", "cold", to="copy", start=start)
     with logged(name="holdfast.rpc.runtime.chunk_cache") as warnings:

@@ -14,7 +14,7 @@ from tests.support.rpc_fakes import make_engine, make_node
 DAMAGE = damaged_row(Table.CLUSTER, b"configuration")
 
 
-def read_damaged(*_):
+def read_damaged(*_, **__):
     raise DAMAGE
 
 
@@ -46,8 +46,9 @@ async def test_an_operation_reports_a_damaged_level(leader, monkeypatch):
 async def test_receive_reports_any_row_that_keeps_a_caller_out(leader, monkeypatch):
     node, reported = leader
     monkeypatch.setattr(receive, "check_member_start", read_damaged)
+    request = bus_pb2.ReceiveRequest(group="g", definition={"topics": ["t"]})
     with pytest.raises(DamagedRowError):
-        await receive.ReceiveService(node).receive(bus_pb2.ReceiveRequest(group="g"), 5)
+        await receive.ReceiveService(node).receive(request, 5)
     assert reported == [DAMAGE]
 
 

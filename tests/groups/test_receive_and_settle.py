@@ -189,6 +189,7 @@ def test_a_leader_that_is_deposed_gives_nothing_to_calls_that_wait(scene: Caller
             for error in await asyncio.gather(*waiting, return_exceptions=True)
         ]
         assert codes == [grpc.StatusCode.UNAVAILABLE] * 3
+        await asyncio.sleep(0.5)  # The election takes virtual time.
         assert await scene.settle(*given.values()) == []
 
     scene.play(work())

@@ -19,6 +19,7 @@ from holdfast.cluster.levels import LATEST
 from holdfast.errors import HistoryChangedError
 from holdfast.storage import leaderships
 from holdfast.storage.identity import open_store
+from tests.support.old_levels import serve_every_level
 
 ALL = ("n1", "n2", "n3")
 SHORT_LOG = {"keep_entries": 3, "keep_entries_for_laggards": 3}
@@ -333,7 +334,8 @@ def test_recovering_the_intact_broker_keeps_its_version(make):
     assert [week.export("n1"), week.export("n3")] == [None, None]
 
 
-def test_leaders_below_the_level_write_no_id(make):
+def test_leaders_below_the_level_write_no_id(make, monkeypatch):
+    serve_every_level(monkeypatch)
     week = make(max_level=6)
     week.elect_anew(2)
     with week.cluster.nodes["n1"].store.read() as reader:
