@@ -72,6 +72,23 @@ def test_letters_of_letters_and_those_of_a_deleted_group_go_too(shop):
     shop.bus.delete_group("crm")
     shop.bus.erase("peo*", "ada")
     assert stored(shop, "dead") == OTHERS
+    assert stored(shop, "deader") == OTHERS
+
+
+def test_the_letter_of_an_ordinary_record_of_a_dead_letter_topic_stays(shop):
+    shop.bus.publish("dead", "note ada", key="ada")
+    reject_all(shop.bus, "review", "dead", "deader")
+    assert shop.bus.erase("people", "ada", dry_run=True).records == 3
+    shop.bus.erase("people", "ada")
+    assert stored(shop, "dead") == stored(shop, "deader") == ["note ada", *OTHERS]
+
+
+def test_a_letter_of_a_letter_goes_also_if_the_first_letter_has_expired(shop):
+    reject_all(shop.bus, "review", "dead", "deader")
+    shop.bus.change_topic("dead", retention="1h")
+    shop.test.advance("2h")
+    assert stored(shop, "dead") == []
+    shop.bus.erase("people", "ada")
     assert stored(shop, "deader") == ["people bob", "ships bob"]
 
 
