@@ -170,6 +170,7 @@ def test_commands_are_refused_and_the_recipe_renames_the_group(commands, tmp_pat
             test.settle()
     assert REFUSAL in commands("consume orders -g new", status=1).err
     refused = commands("group create new --topic orders", status=1)
+    assert "stop the workers of both names" in refused.err
     deleted = commands(printed_commands(refused, "group delete")[0], answer=True)
     commands(printed_commands(deleted, "group create")[0].replace("billing", "new"))
     test.include(handler("new", seen))
