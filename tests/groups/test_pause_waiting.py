@@ -16,7 +16,7 @@ from holdfast.errors import (
     UnavailableError,
 )
 from holdfast.testing import TestBus
-from holdfast.v1.methods import Groups
+from holdfast.v1.methods import Groups, Replays, Schedules
 from tests.support.sim_stage import OPTIONS, Stage
 
 PATIENT = replace(OPTIONS, timeout=30.0)
@@ -262,11 +262,11 @@ async def test_a_test_bus_settles_while_a_retry_of_a_paused_group_is_due():
         assert bus.attempts("g") == [1, 2]
 
 
-def lose_first_answer(monkeypatch, meanwhile=None, *, arrives=True):
+def lose_first_answer(monkeypatch, meanwhile=None, *, arrives=True, of=Groups.PauseGroup):
     unary, lost = Endpoint.unary, []
 
     async def lossy(endpoint, method, request, timeout):
-        if method is not Groups.PauseGroup or lost:
+        if method is not of or lost:
             return await unary(endpoint, method, request, timeout)
         lost.append(request)
         if arrives:
@@ -318,3 +318,29 @@ def test_the_command_leaves_a_later_pause_alone(commands, monkeypatch):
     lose_first_answer(monkeypatch, lambda: commands.bus._client.pause_group("g"))
     assert "somebody has paused the group since" in commands("group resume g", status=1).err
     assert commands.bus.group("g").paused_at
+
+
+@pytest.mark.parametrize("pauses", [True, False])
+def test_a_later_request_stands_also_for_a_named_replay(monkeypatch, pauses):
+    async def story(stage, bus):
+        await bus.settle([each.token for each in await bus.receive("g", 3)])
+        await bus.start_replay("r", "g", start="earliest")
+        own, other = (bus.pause_replay, bus.resume_replay)[:: 1 if pauses else -1]
+        method = Replays.PauseReplay if pauses else Replays.ResumeReplay
+        lose_first_answer(monkeypatch, lambda: other("r"), of=method)
+        with pytest.raises(OutcomeUnknownError, match="replay 'r' is not as requested"):
+            await own("r")
+        assert (await bus.replay_info("r")).state == ("running" if pauses else "paused")
+        lose_first_answer(monkeypatch, of=method)
+        assert (await own("r")).state == ("paused" if pauses else "running")
+
+    play(story, ordering="none")
+
+
+def test_the_command_leaves_a_later_pause_of_a_schedule_alone(commands, monkeypatch):
+    bus = commands.bus
+    bus.create_topic("t")
+    bus.set_schedule("s", "t", "tick", every=60)
+    lose_first_answer(monkeypatch, lambda: bus._client.pause_schedule("s"), of=Schedules.PauseSchedule)
+    assert "may or may not be paused" in commands("schedule resume s", status=1).err
+    assert bus.schedule("s").paused
