@@ -251,6 +251,45 @@ def test_a_union_without_tags_is_taken_if_each_member_comes_back(other):
     assert [decode(to_value(each)) for each in (In(cents=1), other)] == [In(cents=1), other]
 
 
+Card, Account = model("Card", number=str), model("Account", iban=str)
+Day, Night = Enum("Day", {"NOON": "noon"}), Enum("Night", {"LATE": "late"})
+
+
+class Tree(pydantic.BaseModel):
+    left: "Tree | None"
+
+
+class Twin(pydantic.BaseModel):
+    left: "Twin | None"
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        [(Card, Card(number="1")), (Account, Account(iban="1"))],
+        [(In, In(cents=1)), (Noted, Noted(cents=1))],
+        [(Card | None, None), (Account, Account(iban="1"))],
+        [(Card, Card(number="1")), (str, "1")],
+        [(float, 1.5), (str, "1.5")],
+        [(Day, Day.NOON), (Night, Night.LATE)],
+        [(Literal["paid"], "paid"), (str, "any other")],
+    ],
+)
+def test_a_union_is_taken_if_the_type_of_a_field_tells_its_members_apart(fields):
+    one, other = (model("Event", data=kind)(data=value) for kind, value in fields)
+    decode = decoder_for(type(one) | type(other))
+    assert [decode(to_value(each)) for each in (one, other)] == [one, other]
+
+
+@pytest.mark.parametrize(
+    "kinds",
+    [(In, Out), (Card | None, Account | None), (float, int), (str, Literal["a"]), (Day, str), (Tree, Twin)],
+)
+def test_a_union_is_refused_if_the_types_of_its_fields_share_values(kinds):
+    with pytest.raises(InvalidArgumentError, match="cannot tell One from Other"):
+        decoder_for(model("One", data=kinds[0]) | model("Other", data=kinds[1]))
+
+
 def test_a_union_with_a_discriminator_is_taken():
     by_sign = pydantic.Discriminator(lambda value: "in" if value["cents"] > 0 else "out")
     union = Annotated[In, pydantic.Tag("in")] | Annotated[Out, pydantic.Tag("out")]
