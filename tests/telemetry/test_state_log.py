@@ -61,8 +61,9 @@ def test_a_lost_majority_is_logged_at_its_start_and_at_its_end(caplog: pytest.Lo
     log.look(progress("n1", 9), status("n2"), 61.0)
     _, missing, back = caplog.records
     assert missing.getMessage() == (
-        "no leader has been known for 5 s, so publishes and groups wait: n2 and n3 cannot be reached, and 2 "
-        "of 3 brokers have to be connected. Start them, or repair the network between the brokers"
+        "no leader has been known for 5 s, so publishes and groups wait: there is no link to n2 and n3, and "
+        "2 of 3 brokers have to be connected. If an earlier line says that a link was refused, follow that "
+        "line. Otherwise start them, or repair the network between the brokers"
     )
     assert missing.levelno == logging.WARNING
     assert facts(missing, "unreachable") == (["n2", "n3"],)
@@ -104,7 +105,7 @@ def test_the_advice_changes_when_an_unreachable_voter_returns_without_its_data(c
     for now in range(40):
         log.look(progress(None), down if now < 20 else empty, now)
     first, second = caplog.messages
-    assert "n2 cannot be reached" in first
+    assert "no link to n2" in first
     assert "mount the volume of n2" in second
     for now in range(40, 60):
         log.look(progress(None), down if now % 2 else status("n2", leader=None), now)
