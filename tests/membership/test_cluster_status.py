@@ -157,7 +157,7 @@ def test_a_removal_begins_with_the_dead_and_keeps_a_majority() -> None:
     ("highest", "blockers", "advice"),
     [
         (LATEST, [{"node_id": "n1", "reason": "is away"}], "n1 is away.*cluster upgrade --without NODE`"),
-        (LATEST, [], "now, run `holdfast cluster upgrade`"),
+        (LATEST, [], "now, run `holdfast cluster upgrade`, with `--without` for each"),
         (10, [], "to release 1.4, and then run `holdfast cluster upgrade`"),
     ],
 )
@@ -195,6 +195,26 @@ def test_a_broker_that_answers_but_does_not_replicate_is_a_finding(answers) -> N
     answers["n2"].members[0].connected, answers["n3"].joining = False, True
     titles = [finding.title for finding in of_replication(health_at("n1"))]
     assert titles == ["The leader cannot reach broker n1", "Broker n3 does not vote yet"]
+
+
+@pytest.mark.parametrize(
+    ("follower", "leader", "advice"),
+    [
+        ("1.3.0", "2.0.0", "n1 runs a release before 1.4"),
+        ("2.0.0", "1.3.0", "n2 runs a release before 1.4"),
+        ("1.3.0", "1.4.0", "Check the network"),
+        ("1.4.0", "2.0.0", "Check the network"),
+    ],
+)
+def test_the_network_is_not_blamed_for_releases_that_refuse_each_other(
+    answers, follower, leader, advice
+) -> None:
+    three(answers)
+    for name, version in (("n1", follower), ("n2", leader)):
+        answers[name].version, answers[name].highest_level = version, LATEST if version == "2.0.0" else 11
+    answers["n2"].members[0].connected = False
+    (finding,) = of_replication(health_at("n3"))
+    assert finding.advice.startswith(advice)
 
 
 @pytest.mark.parametrize("is_election", [False, True])
