@@ -83,6 +83,13 @@ def test_the_letter_of_an_ordinary_record_of_a_dead_letter_topic_stays(shop):
     assert stored(shop, "dead") == stored(shop, "deader") == ["note ada", *OTHERS]
 
 
+def test_the_redriven_copy_of_a_letter_of_a_letter_goes_too(shop):
+    reject_all(shop.bus, "review", "dead", "deader")
+    shop.bus.redrive_dead_letters("deader")
+    shop.bus.erase("people", "ada")
+    assert stored(shop, "dead") == sorted(OTHERS * 2)
+
+
 def test_a_letter_of_a_letter_goes_also_if_the_first_letter_has_expired(shop):
     reject_all(shop.bus, "review", "dead", "deader")
     shop.bus.change_topic("dead", retention="1h")

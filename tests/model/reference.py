@@ -211,10 +211,17 @@ class Model:
         self.erasures.append((topics, key, self.index))
         # The tombstone of an earlier erase stays, because an open table may still need it.
         found = [each for each in self.stored(*topics) if each.key == key and each.event]
-        # A letter of a letter names only the first dead-letter topic, which all sources of the group share.
-        origins = {*topics, *([GROUP_LETTERS] if set(topics) & set(SOURCES) else [])}
+
+        def is_covered(letter):
+            earlier = letter.original
+            if earlier.topic in topics:
+                return True
+            # A letter of a letter is judged by that letter, or by its key if that letter is not at hand.
+            is_followed = earlier.topic == GROUP_LETTERS and set(topics) & set(SOURCES)
+            return is_followed and (earlier.removed or earlier.chunk_end or is_covered(earlier))
+
         letters = [each for each in self.stored(*LETTERS) if each.key == key and each.topic not in topics]
-        found += [each for each in letters if each.original.topic in origins]
+        found += filter(is_covered, letters)
         for record in found:
             record.removed = "erased"
         for topic in COMPACTED:
