@@ -130,7 +130,7 @@ def test_an_upgrade_waits_for_an_absent_standby_unless_the_operator_leaves_it_ou
     cluster.crash("n2")
     cluster.install("n1", following)
     raised = cluster.elect().engine.core.automatic_changes.raised
-    assert "waits for n2, which is away" in cluster.reconfigure(raised).error.message
+    assert "n2, which is away; if it is lost, add `--without n2`" in cluster.reconfigure(raised).error.message
     assert cluster.reconfigure(partial(raised, without={"n2"})).ok
     assert cluster.publish(b"one").ok
     directory = cluster.start("n2").directory

@@ -236,7 +236,8 @@ def upgrade(
 ) -> Result:
     """Finish an upgrade now, and enable the new release's features.
 
-    After this command, brokers cannot return to the old release.
+    After this command, brokers cannot return to the old release. A cluster below feature level 11 rises only
+    to that level, from which they can still return to 1.4.
     """
     from holdfast.cli.actions.member_checks import check_names
 
