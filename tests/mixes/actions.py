@@ -220,6 +220,10 @@ class Operator:
         for item in items:
             item.is_given_up = True
 
+    def _restore(self, items):
+        for item in items:
+            item.restored_at = min(item.restored_at, self._bus.clock.time())
+
     async def _parked(self):
         """Wait for a parked record, and return a list with its entry and its item, or an empty list."""
         for _ in range(int(_PATIENCE / RESTART)):
@@ -233,7 +237,8 @@ class Operator:
         return []
 
     async def retry_record(self):
-        for _, place, _ in await self._parked():
+        for _, place, item in await self._parked():
+            self._restore([item])
             return await self._client.retry_record(GROUP, place)
         return False
 
@@ -249,14 +254,15 @@ class Operator:
         return False
 
     async def resolve_records(self):
-        for entry, _, _ in await self._parked():
+        for entry, _, item in await self._parked():
+            self._restore([item])
             return await self._client.resolve_records(GROUP, [entry], "retry")
         return False
 
     async def restore_parked(self):
         discard = self._mix.has("restore_parked=discard")
         for _, place, item in await self._parked():
-            self._give_up([item] * discard)
+            (self._give_up if discard else self._restore)([item])
             async with self._in_load("restore_parked"):
                 return await self._client.restore_parked(GROUP, [place], discard=discard)
         return False

@@ -26,6 +26,7 @@ class Item:
         is_old: the record is in the history that a replay reads.
         is_given_up: an operator has skipped, discarded or erased it.
         is_moved: an operator has made it come again out of order.
+        restored_at: when an operator first asked for its delivery while it was parked.
     """
 
     id: int
@@ -40,6 +41,7 @@ class Item:
     offset: int = 0
     is_given_up: bool = False
     is_moved: bool = False
+    restored_at: float = math.inf
 
     def __repr__(self):
         return f"{self.kind} record {self.id} ({self.topic}[{self.partition}]@{self.offset}, {self.key})"
