@@ -123,9 +123,10 @@ async def check_where(bus, model, record):
         assert (answer.stage == "pending") == (state == "waiting"), problem
         if answer.copy:
             assert record in [each.original for each in model.stored(answer.copy[0])], problem
-            # The search covers the present target, so after a redrive into a former one it finds the letter.
-            is_elsewhere = record not in [each.original for each in model.log(route.to)]
-            assert answer.stage == "copied" or state != "handled" or is_elsewhere, problem
+            if state == "handled" and answer.stage != "copied":
+                # A route does not store its former targets, so the answer must say that one may have a copy.
+                assert record not in [each.original for each in model.log(route.to)], problem
+                assert "a former target may have a copy" in answer.detail, problem
         elif state == "discarded":
             assert "a seek" in answer.detail or answer.stage == "no match", problem
         elif answer.stage in ROUTE_WORDS and "present definition" not in answer.detail:

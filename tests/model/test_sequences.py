@@ -262,6 +262,14 @@ def test_where_finds_the_copy_of_a_redriven_record_that_would_fail_again():
         shop.change_route("gather", ABOVE_FIVE)
 
 
+def test_where_says_that_a_redrive_may_have_gone_into_a_former_target():
+    with started(route_where=ABOVE_FIVE, orders=[("a", TEXT, 1)]) as shop:
+        shop.run_routes()
+        shop.change_route("gather", "")
+        shop.redrive()
+        shop.change_route("gather", "", to=1)
+
+
 @pytest.mark.parametrize("answer", ["reject", "park", "fail"])
 def test_a_withdrawal_takes_the_letters_redrives_and_parked_records_from_before_and_after_its_preview(answer):
     orders = [("a", LARGE, 1), ("b", SMALL, 1), ("a", SMALL, 2)]
