@@ -8,6 +8,8 @@ import pytest
 
 from holdfast import GroupDefinition, Record
 from holdfast.client.handlers import starting
+from holdfast.client.handlers.groups.group_setup import GroupSetup
+from holdfast.cluster.delivery.group.store.handler_filter import HandlerFilter
 from tests.filters.levels import set_level
 from tests.support.sim_stage import play
 
@@ -80,11 +82,79 @@ async def test_the_backlog_from_between_two_releases_is_not_filtered(deploys):
     assert (await deploys.bus.group("g")).definition.max_unacked == 50_000
 
 
+@pytest.mark.parametrize("is_rolling", [False, True])
+async def test_a_named_replay_skips_nothing_that_the_new_workers_want(deploys, is_rolling):
+    bus, test = deploys.bus, deploys.test
+    old = await deploys.start(EU)
+    await deploys.publish()
+    if not is_rolling:
+        await deploys.stop(old)
+        test.restart_broker()
+    await bus.start_replay("again", "g", start="earliest")
+    await deploys.start(on_replay="run")
+    if is_rolling:
+        await deploys.stop(old)
+    await test.advance(10)
+    assert sorted(deploys.new) == ["eu"] * 4 + ["us"] * 4
+    assert (await bus.replay_info("again")).state == "done"
+
+
+async def test_a_named_replay_does_not_wait_for_the_filter_of_an_operator(deploys):
+    await deploys.bus.create_group("g", GroupDefinition(topics="orders", where=EU))
+    await deploys.start(on_replay="run")
+    await deploys.publish()
+    await deploys.bus.start_replay("again", "g", start="earliest")
+    await deploys.test.advance(10)
+    assert (deploys.new, (await deploys.bus.replay_info("again")).state) == (["eu"] * 8, "done")
+
+
+async def test_a_filter_ends_although_the_dead_letter_topic_was_deleted(deploys):
+    await deploys.bus.create_topic("dead")
+    await deploys.stop(await deploys.start(EU, dead_letter="dead"))
+    await deploys.bus.delete_topic("dead")
+    await deploys.start()
+    await deploys.publish()
+    assert (await deploys.filter(), len(deploys.new)) == (None, 8)
+
+
+async def test_a_refused_end_of_a_filter_harms_no_member_that_has_defined_the_group(deploys, monkeypatch):
+    change, refused = HandlerFilter._change, []
+
+    async def lacks_grant(setup, *_):
+        setup.creates_by_joining = True
+
+    def outdated_once(*arguments, **options):
+        found = change(*arguments, **options)
+        if not (found.op.definition.where or refused):
+            found.op.replaces -= 1
+            refused.append(found)
+        return found
+
+    monkeypatch.setattr(HandlerFilter, "_change", outdated_once)
+    monkeypatch.setattr(GroupSetup, "_create", lacks_grant)
+    old = await deploys.start(EU)
+    await deploys.start()
+    await deploys.stop(old)
+    assert (len(refused), await deploys.filter()) == (1, None)
+
+
+async def test_a_restart_of_the_only_new_worker_skips_nothing(deploys):
+    old = await deploys.start(EU)
+    new = await deploys.start()
+    await deploys.publish()
+    await deploys.stop(new)
+    await deploys.start()
+    await deploys.test.advance(100)
+    await deploys.stop(old)
+    assert (deploys.new.count("us"), "us" in deploys.old) == (4, False)
+
+
 async def test_a_deploy_that_is_given_up_leaves_the_filter_at_work(deploys):
     await deploys.start(EU)
     new = await deploys.start()
     await deploys.publish()
     await deploys.stop(new)
+    await deploys.test.advance(60)
     assert sum(each.records for each in await deploys.bus.lag("g")) == 0
     assert (await deploys.filter(), deploys.old + deploys.new) == (EU, ["eu"] * 4)
 
