@@ -68,7 +68,7 @@ def test_a_definition_that_was_read_can_be_put_back_without_its_filter():
     async def story(bus, _):
         read = (await bus.create_group("g", GroupDefinition(topics="t", where=EU))).definition
         changed = (await bus.put_group("g", replace(read, where=""))).definition
-        assert changed == replace(read, where=None, max_unacked=50_000)
+        assert changed == replace(read, where=None, on_filter_error=None, max_unacked=50_000)
         with pytest.raises(GroupConflictError, match="has no filter, but the caller asks for the filter"):
             await bus.create_group("g", read)
 
