@@ -52,11 +52,12 @@ def test_a_copy_stays_if_its_original_has_expired(shop):
     assert read(shop, skip_redriven=True) == "3"
 
 
-def test_a_copy_in_another_topic_stays_also_in_a_scan(shop):
+def test_a_copy_in_another_topic_stays_but_a_scan_gives_it_only_on_request(shop):
     pyarrow = pytest.importorskip("pyarrow")
     shop.bus.redrive_dead_letters("dead", to="other")
     assert read(shop, "other") == "23"
-    assert pyarrow.table(scan(shop.bus, "other"))["value"].to_pylist() == [b"2", b"3"]
+    assert pyarrow.table(scan(shop.bus, "other")).num_rows == 0
+    assert pyarrow.table(scan(shop.bus, "other", skip_redriven=None))["value"].to_pylist() == [b"2", b"3"]
 
 
 @pytest.mark.parametrize(("start", "expected"), [(0, "123"), (2, "323")])
