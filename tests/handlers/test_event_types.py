@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 from enum import Enum
-from typing import Annotated, Literal
+from typing import Annotated, ClassVar, Literal
 
 import msgspec
 import pydantic
@@ -288,6 +288,14 @@ def test_a_union_is_taken_if_the_type_of_a_field_tells_its_members_apart(fields)
 def test_a_union_is_refused_if_the_types_of_its_fields_share_values(kinds):
     with pytest.raises(InvalidArgumentError, match="cannot tell One from Other"):
         decoder_for(model("One", data=kinds[0]) | model("Other", data=kinds[1]))
+
+
+def test_a_model_with_a_class_attribute_named_metadata_is_taken():
+    class Row(pydantic.BaseModel):
+        metadata: ClassVar[object] = object()  # SQLModel has one.
+        cents: int
+
+    assert decoder_for(Row)(b'{"cents": 1}') == Row(cents=1)
 
 
 def test_a_union_with_a_discriminator_is_taken():
