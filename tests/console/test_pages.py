@@ -634,7 +634,9 @@ async def test_failing_conditions_show_until_they_are_corrected():
         world = SimpleNamespace(http=http)
 
         async def define(where):
-            await bus.set_route("big", "orders", to="large", where=where, start="earliest")
+            await bus.set_route(
+                "big", "orders", to="large", where=where, start="earliest", on_filter_error="skip"
+            )
             await bus.put_group("fraud", GroupDefinition(topics="orders", where=where))
 
         for topic in ("orders", "large"):
@@ -652,6 +654,7 @@ async def test_failing_conditions_show_until_they_are_corrected():
             assert "failed on 1 record, last on orders[0]@0" in page
         assert re.search(r"Last error, <time .*orders\[0\]@0", await get(world, "/routing"))
         await define("double(json.amount) > 1")
+        await bus.restore_parked("fraud", discard=True)
         assert "The cluster is healthy" in await get(world, "/")
         assert 'class="error' not in await get(world, "/routing")
 
