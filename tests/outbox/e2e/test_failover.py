@@ -4,12 +4,15 @@ import asyncio
 import logging
 import threading
 from contextlib import closing
+from unittest.mock import Mock
 
 import psycopg
 import pytest
 import sqlalchemy
 
 from holdfast.chaos import postgres
+from holdfast.errors import PermissionDeniedError
+from holdfast.integrations.django.relay import _WorkersRelay
 from holdfast.outbox import PostgresOutbox, Relay, SqlAlchemyOutbox
 from holdfast.outbox import relay as relay_module
 from holdfast.outbox import rows as rows_module
@@ -94,6 +97,28 @@ async def test_a_standby_replaces_a_frozen_relay(server, bus, monkeypatch, caplo
     standby.stop()
     await running
     assert "this relay takes over" in caplog.text
+
+
+async def test_a_django_worker_without_a_grant_leaves_the_lock_to_another(server, bus, caplog):
+    caplog.set_level(logging.INFO, "holdfast.outbox")
+    denied = Mock(side_effect=PermissionDeniedError("needs publish"))
+    narrow_bus = Mock(spec=["publish", "options"], publish=denied, options=bus.options)
+    narrow, wide = (
+        _WorkersRelay(each, PostgresOutbox(), lambda: psycopg.connect(server.dsn))
+        for each in (narrow_bus, bus)
+    )
+    running = [asyncio.create_task(narrow.run())]
+    try:
+        await eventually(lambda: narrow._locked)
+        running.append(asyncio.create_task(wide.run()))
+        await eventually(lambda: "standing by" in caplog.text)
+        put(server, [b"1"])
+        await eventually(lambda: wide.published, timeout=45)
+        assert denied.called
+    finally:
+        narrow.stop()
+        wide.stop()
+        await asyncio.gather(*running)
 
 
 def test_the_timeouts_outlast_a_healthy_pause_and_do_not_stay_in_a_pool(server):

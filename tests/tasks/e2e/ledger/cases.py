@@ -399,6 +399,31 @@ def test_a_task_waits_for_a_transaction_in_another_database():
     assert Outbox.objects.count() == 1
 
 
+@pytest.mark.django_db(transaction=True, databases=["default", "other"])
+@pytest.mark.parametrize(("outer", "inner"), [("other", "default"), ("default", "other")])
+@pytest.mark.parametrize("rolls_back", ["default", "other", None])
+def test_a_task_waits_for_the_transactions_of_both_databases(outer, inner, rolls_back):
+    with transaction.atomic(outer), transaction.atomic(inner):
+        write.enqueue("task")
+        if rolls_back:
+            transaction.set_rollback(True, rolls_back)
+    assert Outbox.objects.count() == (rolls_back is None)
+
+
+@pytest.mark.django_db(transaction=True, databases=["default", "other"])
+def test_the_option_outbox_ties_a_task_to_the_transaction_of_the_outbox():
+    with transaction.atomic("other"), transaction.atomic():
+        Backend("default", {"OPTIONS": {"outbox": True}}).enqueue(write, ["task"], {})
+        assert Outbox.objects.count() == 1
+
+
+@pytest.mark.django_db(databases=["default", "other"])
+def test_a_task_runs_inside_a_tests_transactions_in_both_databases(django_bus):
+    write.enqueue("task")
+    django_bus.settle()
+    assert entries() == ["task"]
+
+
 @pytest.mark.parametrize("fault", ["missing", "without keys"])
 def test_a_task_waits_in_the_outbox_until_an_upgraded_worker_prepares_its_queue(db, settings, fault):
     with project_test_bus() as test:
