@@ -115,7 +115,9 @@ class _PartitionQueue:
                 handed.at,
             )
         place = self._places.get(offset)
-        acks = (told for told in flow.stories[offset].told if told.outcome == "ack" and told.at < handed.came)
+        acks = (
+            told for told in flow.stories[offset].told if told.outcome == "ack" and told.at <= handed.came
+        )
         confirmed = min((told.confirmed for told in acks if told.confirmed is not None), default=None)
         if place is not None and place.state == _SETTLED and place.session == handed.session:
             self._findings.add("partition-order", f"{what}, which had acknowledged it", handed.at)

@@ -235,6 +235,10 @@ ALLOWED: dict[str, list[Event]] = {
         *(PART, *log("a"), A, handed(0, 2), silent("a1", 3, 13)),
         *(told(0, 14, lost=True), handed(0, 14.1), told(0, 15)),
     ],
+    "a late ack is sent in the very moment in which another member gets the record": [
+        *(PART, *log("ab"), A, B, handed(0, 2), handed(1, 2), over("a1", 3), told(0, 5)),
+        *(handed(0, 5, "b1"), handed(1, 5, "b1"), over("b1", 6), joined("a2", 7), handed(1, 8, "a2")),
+    ],
     "in order, acknowledged before its member was welcomed, and not kept": [
         *(PART, *log("a"), A, handed(0, 2), over("a1", 2.1), told(0, 3.45, session="a2", lost=True)),
         *(joined("a2", 3.5, held=[0]), handed(0, 6, "a2"), told(0, 7, session="a2")),
