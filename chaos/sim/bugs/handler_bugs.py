@@ -23,7 +23,7 @@ from holdfast.client.model.verdict import Outcome, Verdict
 def _queue_freed_early() -> AbstractContextManager[None]:
     """A call that is told to end is given up then, and the next of its queue begun."""
     return together(
-        replaced(RunnerCore, "_is_in_thread", lambda *_: True),
+        replaced(RunnerCore, "is_in_thread", lambda *_: True),
         replaced(JobQueues, "has_order", lambda *_: False),
     )
 
