@@ -24,7 +24,7 @@ NUMBERS = {
     ),
     "dead-letter discard": ("dead", "discards 3 dead letters"),
     "dead-letter redrive": ("dead", "redrives 3 dead letters"),
-    "erase": ("k1 -t orders --keep '*'", "erases 1 record and 0 delayed records"),
+    "erase": ("k1 -t orders --keep-in '*'", "erases 1 record and 0 delayed records"),
     "group delete": (
         "idle",
         "leaves 7 unsettled records; a worker that creates the group again may repeat up to 3",
@@ -253,7 +253,7 @@ def test_a_slow_count_gives_way_to_an_upper_bound(shop, monkeypatch):
     at_once = SimpleNamespace(timeout=lambda limit: timeout(0 if limit == counts.PATIENCE_SECONDS else None))
     monkeypatch.setattr(counts, "asyncio", at_once)
     monkeypatch.setattr(Client, "erase", slow_dry_run)
-    done = shop("erase k1 -t orders --keep '*' --yes")
+    done = shop("erase k1 -t orders --keep-in '*' --yes")
     assert "among 10 records" in done.err
     assert "erased 1 record" in done.out
 

@@ -264,7 +264,7 @@ async def test_an_erase_spreads_its_key_to_no_topic(bus, test):
     assert (await bus.erase(["users", "history", "table"], "ada")).records == 3
     assert await take(bus, test, [b""], dead_letter="dead") == [1]
     assert [await values(bus, topic) for topic in ("history", "dead", "table")] == [[], [], [b""]]
-    assert (await bus.erase("users", "ada", keep="*")).records == 0
+    assert (await bus.erase("users", "ada", keep_in="*")).records == 0
 
 
 async def test_a_lagging_route_copies_no_earlier_tombstone_of_an_erased_key(bus):
@@ -280,19 +280,19 @@ async def test_an_erase_names_former_targets_also_behind_a_deleted_topic(bus, te
         await bus.delete_route(target)
     await bus.delete_topic("history")
     await bus.create_topic("history")
-    assert (await bus.erase("users", "bob", keep="table")).other_topics == ("table",)
+    assert (await bus.erase("users", "bob", keep_in="table")).other_topics == ("table",)
     await take(bus, test, [VALUE], dead_letter="dead")
     await bus.put_group("cache", GroupDefinition(topics="users"))
     assert await letter_counts(bus) == {"dead": 1}
     await bus.redrive_dead_letters("dead", to="history", force=True)
     test.restart_broker()
-    assert (await bus.erase("users", "ada", keep="table")).other_topics == ("history", "table")
+    assert (await bus.erase("users", "ada", keep_in="table")).other_topics == ("history", "table")
 
 
 async def test_a_topic_with_too_many_sources_is_always_named(bus, test, monkeypatch):
     monkeypatch.setattr(lineage, "MAX_SOURCES", 0)
     await route(bus, "users", "history")
-    assert (await bus.erase("table", "ada", keep="history")).other_topics == ("history",)
+    assert (await bus.erase("table", "ada", keep_in="history")).other_topics == ("history",)
     with test._broker.store.read() as reader:
         assert lineage.count_full(reader) == 1
 
@@ -300,7 +300,7 @@ async def test_a_topic_with_too_many_sources_is_always_named(bus, test, monkeypa
 async def test_topics_without_a_grant_are_only_counted(bus, monkeypatch):
     await route(bus, "users", "history", dead_letter="dead")
     monkeypatch.setattr(Policy, "may", lambda self, need: need.name != "history")
-    done = await bus.erase("users", "ada", keep="*")
+    done = await bus.erase("users", "ada", keep_in="*")
     assert (done.other_topics, done.hidden_topics) == ((), 1)
 
 

@@ -120,10 +120,10 @@ def test_a_script_must_name_or_keep_each_target_of_a_route(shop):
     assert "copied records to bills, books" in shop("erase ada --topic people --yes", status=1).err
     with pytest.raises(FailedPreconditionError, match="copied records to books, so nothing was erased"):
         shop.bus.erase(["people", "bills"], "ada")
-    with pytest.raises(InvalidArgumentError, match="keep takes"):
-        shop.bus.erase("people", "ada", keep="a b")
+    with pytest.raises(InvalidArgumentError, match="keep_in takes"):
+        shop.bus.erase("people", "ada", keep_in="a b")
     assert "people ada" in stored(shop, "people")
-    shop("erase ada --topic people --topic bills --keep books --yes")
+    shop("erase ada --topic people --topic bills --keep-in books --yes")
     assert ["people ada" in stored(shop, it) for it in ("people", "bills", "books")] == [False, False, True]
 
 
@@ -157,7 +157,7 @@ def test_without_grants_it_erases_what_it_may_and_then_fails(shop, monkeypatch, 
 def test_below_level_12_it_fails_until_the_dead_letter_topic_is_named(shop, monkeypatch):
     monkeypatch.setattr(FeatureLevel, "present", 11)
     with pytest.raises(FailedPreconditionError, match=r"may remain in dead\. .*feature level 12"):
-        shop.bus.erase("people", "ada", keep="*")
+        shop.bus.erase("people", "ada", keep_in="*")
     assert stored(shop, "people") == ["people bob"]
     assert shop.bus.erase(["people", "dead"], "ada").records == 2
 
@@ -172,7 +172,7 @@ def test_with_a_leader_that_follows_no_copies_the_client_fails(shop, monkeypatch
     monkeypatch.setattr(EraseCalls, "_poll_erasure", without_left)
     with pytest.raises(FailedPreconditionError, match="may remain in dead"):
         shop.bus.erase("people", "ada")
-    assert shop.bus.erase("people", "ada", keep="dead").other_topics == ("dead",)
+    assert shop.bus.erase("people", "ada", keep_in="dead").other_topics == ("dead",)
 
 
 @pytest.mark.parametrize("way", ["level 11", "level 12", "restore"])

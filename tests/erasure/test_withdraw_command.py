@@ -281,7 +281,7 @@ def test_the_result_names_the_groups_that_had_passed_records(shop):
 @pytest.mark.parametrize(
     "change",
     [
-        lambda bus: bus.erase("a", "k1", keep="*"),
+        lambda bus: bus.erase("a", "k1", keep_in="*"),
         lambda bus: bus.change_topic("a", protected=True),
         lambda bus: bus.change_topic("c", protected=True),
         lambda bus: (bus.create_topic("d"), bus.set_route("cd", "c", to="d", start="earliest")),
@@ -416,7 +416,7 @@ def test_ctrl_c_at_the_question_leaves_no_file(shop, monkeypatch):
     assert os.listdir() == []
 
 
-@pytest.mark.parametrize("line", [LINE, "erase k1 --topic a --keep ?"])
+@pytest.mark.parametrize("line", [LINE, "erase k1 --topic a --keep-in ?"])
 def test_a_removal_names_the_groups_that_may_still_handle_the_records(shop, line):
     for name in ("busy", "idle"):
         shop.bus.create_group(name, GroupDefinition(topics="a", ordering="none"))

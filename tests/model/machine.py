@@ -218,7 +218,7 @@ class Shop(RuleBasedStateMachine):
     async def erase(self, topics, key):
         listed = self.model.listed(*TOPICS)
         planned = await self.bus.erase(topics, [key], dry_run=True)
-        result = await self._erasing(self.bus.erase(topics, [key], keep="*"))
+        result = await self._erasing(self.bus.erase(topics, [key], keep_in="*"))
         assert result.records == self.model.erase(topics, key), "the count of an erase"
         assert set(result.other_topics) >= self.model.holders_of_copies(topics, key), "the other topics"
         assert (planned.records, planned.other_topics) == (result.records, result.other_topics), "a dry run"

@@ -452,7 +452,7 @@ async def test_a_move_does_not_lose_the_deletion_of_an_erased_key(client, test):
     assert await work(test, "old") == [1]
     await start(client, "old", "new")
     await test.settle()
-    await client.erase(["old"], ["k1"], keep="new")
+    await client.erase(["old"], ["k1"], keep_in="new")
     with pytest.raises(FailedPreconditionError, match="no copy of 1 record"):
         await move(client, "old", "g")
     await client.erase(["new"], ["k1"])

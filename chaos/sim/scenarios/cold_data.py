@@ -231,7 +231,7 @@ async def _follower(run: ColdData, bus: Client, *, is_wiped: bool) -> None:
 
 
 async def _erase(run: ColdData, bus: Client) -> None:
-    await bus.erase([_TOPIC], [f"k{number}" for number in range(1, _KEYS)], keep="*")
+    await bus.erase([_TOPIC], [f"k{number}" for number in range(1, _KEYS)], keep_in="*")
     run.expect(await _values(bus), _VALUES[::_KEYS])
 
 

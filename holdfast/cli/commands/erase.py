@@ -42,10 +42,10 @@ def erase(
             help="Erase from the topics that match this pattern, with * and ?. May be repeated.",
         ),
     ] = None,
-    keep: Annotated[
+    keep_in: Annotated[
         list[str] | None,
         typer.Option(
-            "--keep",
+            "--keep-in",
             metavar="TOPIC",
             help="Let the copies stay that routes have made in this topic or pattern. May be repeated.",
         ),
@@ -68,7 +68,7 @@ def erase(
     """Make all records with the given keys unreadable on all brokers.
 
     Their dead letters go too. If routes have copied from the topics, the command asks about each target; with
-    --yes, name each target with --topic or --keep.
+    --yes, name each target with --topic or --keep-in.
 
     Run `holdfast vacuum` afterwards to remove their bytes from the disks.
     """
@@ -83,12 +83,12 @@ def erase(
     if not dry_run:
         count = counting(session, lambda bus: of_erase(bus, names, raw))
         confirm(yes, "an erase cannot be undone", question, "nothing was erased", count=count)
-    kept = list(keep or ())
+    kept = list(keep_in or ())
 
     async def run(bus: Client) -> Erased:
         with ProgressBar("erase") as bar:
             return await bus.erase(
-                names, raw, keep=kept, dry_run=dry_run, on_progress=bar.update, timeout=timeout
+                names, raw, keep_in=kept, dry_run=dry_run, on_progress=bar.update, timeout=timeout
             )
 
     while True:
