@@ -198,6 +198,36 @@ def test_members_that_would_take_each_others_records_are_refused(kinds):
         combine([taking(kind) for kind in kinds])
 
 
+@pytest.mark.parametrize(
+    ("one", "other", "exclude", "shared"),
+    [
+        ("eu.*", "*.orders", [], "eu.orders"),
+        ("eu.*", "*.orders", ["eu.orders"], "eu..orders"),
+        ("eu.*", "*.orders", ["eu.*"], None),
+        ("eu.*", "*", ["eu.*"], None),
+        ("eu.*", "us.*", [], None),
+        ("a?c", "?b?", [], "abc"),
+        ("a?", "??c*", [], None),
+        ("*", "*", [], "?"),
+    ],
+)
+def test_patterns_that_could_match_one_topic_are_refused(one, other, exclude, shared):
+    handlers = [taking(dict, topics=one), taking(bytes, topics=other, exclude=exclude)]
+    if shared is None:
+        assert len(combine(handlers)) == 2
+    else:
+        with pytest.raises(GroupConflictError) as refusal:
+            combine(handlers)
+        assert f"records of {shared}," in str(refusal.value)
+
+
+async def test_tagged_handlers_with_partly_overlapping_patterns_get_all_their_records(test):
+    paid, cancelled = [], []
+    handlers = [taking(Paid, paid, "t*"), taking(Cancelled, cancelled, "*t")]
+    await run(test, handlers, [Paid(), Cancelled()] * 3)
+    assert (len(paid), len(cancelled)) == (3, 3)
+
+
 async def test_a_test_bus_refuses_two_functions_for_the_same_records(bus):
     @bus.subscriber("orders", group="shop")
     async def bill(order: dict): ...
