@@ -143,3 +143,56 @@ def test_a_thread_waits_for_the_sends_of_a_blocking_client(catches):
         test.advance(60)
         assert (test.attempts("g"), len(test.records("pages"))) == ([1, 1], 1)
         assert len(test.records("dead")) == (not catches)
+
+
+@pytest.mark.parametrize("flushes", [False, True])
+async def test_an_own_ack_does_not_hide_a_refused_send(test, client, pages, flushes):
+    @test.subscriber("documents", group="g", dead_letter="dead", retry=Retry(attempts=1))
+    async def split(page: dict, record: Record) -> None:
+        client.send("pages", page)
+        await record.ack()
+        if flushes:
+            await client.flush()
+
+    await client.publish_many("documents", [GOOD, BAD, GOOD])
+    await test.advance(60)
+    assert [letter.origin_offset for letter in test.dead_letters("dead")] == [1]
+    assert len(test.records("pages")) == 2
+
+
+@pytest.mark.parametrize("page", [GOOD, BAD], ids=["stored", "refused and caught"])
+async def test_an_own_ack_after_a_send_outlasts_the_handlers_error(test, client, pages, page):
+    @test.subscriber("documents", group="g", dead_letter="dead")
+    async def split(record: Record) -> None:
+        client.send("pages", page)
+        if page is BAD:
+            with suppress(SchemaError):
+                await client.flush()
+        record.ack()
+        raise ValueError("after the ack")
+
+    await test.publish("documents", "x")
+    await test.advance(60)
+    assert (test.attempts("g"), test.records("dead")) == ([1], [])
+
+
+@pytest.mark.parametrize("fault", ["refusal", "error"])
+def test_a_batch_in_a_thread_keeps_the_acks_before_its_fault(fault):
+    bus, seen = holdfast.connect_sync(lazy=True), []
+
+    @bus.subscriber("documents", group="g", dead_letter="dead", batch=4, max_wait=1, retry=Retry(attempts=1))
+    def split(pages: list[dict], records: list[Record]) -> None:
+        for page, record in zip(pages, records, strict=True):
+            seen.append(record.offset)
+            if page == BAD and fault == "error":
+                raise ValueError("no text")
+            bus.send("pages" if page == GOOD else "missing", page)
+            record.ack()
+
+    with TestBus(bus) as test:
+        test.create_topic("documents", 1)
+        test.create_topic("pages", 1)
+        bus.publish_many("documents", [GOOD, GOOD, BAD, GOOD])
+        test.advance(60)
+        assert [letter.origin_offset for letter in test.dead_letters("dead")] == [2]
+        assert (seen[:3], seen.count(0), seen.count(1)) == ([0, 1, 2], 1, 1)

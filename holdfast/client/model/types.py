@@ -15,6 +15,7 @@ from typing_extensions import TypeVar
 from holdfast.client.model import trace_headers as tracing
 from holdfast.client.model.bookmark import Bookmark, BookmarkAfter, no_bookmark
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD, subscription_of
+from holdfast.client.model.running_call import RUNNING_SENDS
 from holdfast.client.model.times import Duration, from_us, moment
 from holdfast.common.redrives import is_copy, may_have_copies
 from holdfast.errors import FailedPreconditionError
@@ -194,12 +195,16 @@ class Record(NamedTuple, Generic[Payload_co]):
     def ack(self) -> Awaitable[None]:
         """Acknowledge a consumed record; see ``Subscription.ack``.
 
+        In a handler, the ack takes effect only when the records that the call has sent before are stored.
+
         Raises:
             FailedPreconditionError: the record was replayed, not consumed.
         """
         subscription = self.subscription
         if subscription is None:
             raise FailedPreconditionError("a replayed record has nothing to acknowledge; use subscribe()")
+        if (sends := RUNNING_SENDS.get()) is not None and sends.is_used:
+            return cast("Awaitable[None]", sends.ack(self))
         return subscription.ack(self)
 
     def nack(self, delay: Duration | None = None, error: str = "") -> Awaitable[None]:
