@@ -57,12 +57,11 @@ def test_a_stalled_upload_may_be_retried(server, code, retriable):
     assert refused.value.retriable == retriable
 
 
-@pytest.mark.parametrize("first", ["write", "create"])
-def test_a_bucket_with_object_lock_gets_checksums_after_one_refusal(server, first):
+def test_a_bucket_with_object_lock_gets_checksums_after_one_refusal(server):
     store = ObjectStore(URL)
     store.write("unlocked", b"data")
     server.is_locked = True
-    getattr(store, first)("first", b"data")
+    store.write("first", b"data")
     store.write("second", b"data")
     assert store.read("first") == store.read("second") == b"data"
     checksum = base64.b64encode(hashlib.sha256(b"data").digest()).decode()

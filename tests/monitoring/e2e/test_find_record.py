@@ -225,7 +225,7 @@ async def test_groups_that_share_a_dead_letter_topic_each_have_their_own_copy(bu
 
 @pytest.mark.parametrize("start", ["latest", datetime(2021, 1, 1, tzinfo=UTC)])
 async def test_a_record_before_the_start_of_a_group_has_a_caveat(bus, start):
-    await bus.put_group("late", replace(PATIENT, start=start))
+    await bus.put_group("late", replace(PATIENT, start=start, time_basis="record"))
     events = asyncio.Queue()
     async with bus.join("late", on_event=events.put_nowait):
         while not isinstance(await events.get(), Assigned):
