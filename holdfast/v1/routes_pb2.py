@@ -26,7 +26,7 @@ from holdfast.v1 import bus_pb2 as holdfast_dot_v1_dot_bus__pb2
 from holdfast.v1 import records_pb2 as holdfast_dot_v1_dot_records__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18holdfast/v1/routes.proto\x12\x0bholdfast.v1\x1a\x15holdfast/v1/bus.proto\x1a\x19holdfast/v1/records.proto\"\xc7\x01\n\x0fRouteDefinition\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x10\n\x08patterns\x18\x02 \x03(\t\x12\x0e\n\x06target\x18\x03 \x01(\t\x12\r\n\x05where\x18\x04 \x01(\t\x12\x0f\n\x07new_key\x18\x05 \x01(\t\x12\x19\n\x11\x64\x65\x61\x64_letter_topic\x18\x06 \x01(\t\x12\x0f\n\x07\x65xclude\x18\x07 \x03(\t\x12\x1f\n\x12keep_filter_errors\x18\x08 \x01(\x08H\x00\x88\x01\x01\x42\x15\n\x13_keep_filter_errors\"\x9b\x02\n\x05Route\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x30\n\ndefinition\x18\x02 \x01(\x0b\x32\x1c.holdfast.v1.RouteDefinition\x12\x0f\n\x07version\x18\x03 \x01(\r\x12\x12\n\ndefined_by\x18\x04 \x01(\t\x12\x15\n\rdefined_at_us\x18\x05 \x01(\x03\x12\x16\n\x0ewaiting_reason\x18\x06 \x01(\t\x12\x0b\n\x03lag\x18\x07 \x01(\x04\x12(\n\x06\x63ounts\x18\x08 \x01(\x0b\x32\x18.holdfast.v1.RouteCounts\x12-\n\tpositions\x18\t \x03(\x0b\x32\x1a.holdfast.v1.RoutePosition\x12\x18\n\x10last_error_at_us\x18\n \x01(\x03\"Q\n\x0bRouteCounts\x12\x0e\n\x06routed\x18\x01 \x01(\x04\x12\x0e\n\x06\x65rrors\x18\x02 \x01(\x04\x12\x0e\n\x06missed\x18\x03 \x01(\x04\x12\x12\n\nlast_error\x18\x04 \x01(\t\"U\n\rRoutePosition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x12\n\nend_offset\x18\x04 \x01(\x03\"\x89\x01\n\x0fSetRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x30\n\ndefinition\x18\x02 \x01(\x0b\x32\x1c.holdfast.v1.RouteDefinition\x12$\n\x05start\x18\x03 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\x10\n\x08position\x18\x04 \x01(\t\"h\n\x10SetRouteResponse\x12!\n\x05route\x18\x01 \x01(\x0b\x32\x12.holdfast.v1.Route\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\x10\n\x08warnings\x18\x04 \x03(\t\x12\x0e\n\x06missed\x18\x08 \x01(\x04\"\x93\x01\n\x10SeekRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12!\n\x02to\x18\x02 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\x12\n\nrequest_id\x18\x03 \x01(\x06\x12\x10\n\x08position\x18\x04 \x01(\t\x12(\n\x04skip\x18\x05 \x01(\x0b\x32\x1a.holdfast.v1.RoutePosition\"X\n\x11SeekRouteResponse\x12!\n\x05route\x18\x01 \x01(\x0b\x32\x12.holdfast.v1.Route\x12\x0e\n\x06missed\x18\x02 \x01(\x04\x12\x10\n\x08warnings\x18\x03 \x03(\t\"\x91\x01\n\x12RepairRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12$\n\x05start\x18\x02 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\x10\n\x08position\x18\x03 \x01(\t\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\x11\n\trepair_id\x18\x05 \x01(\x06\x12\x11\n\tcontinues\x18\x06 \x01(\x08\"\xe8\x01\n\x13RepairRouteResponse\x12\x0c\n\x04\x64one\x18\x01 \x01(\x08\x12\x0e\n\x06\x63opied\x18\x02 \x01(\x04\x12\x0f\n\x07present\x18\x03 \x01(\x04\x12\x14\n\x0c\x64\x65\x61\x64_letters\x18\x04 \x01(\x04\x12\x0e\n\x06\x65rased\x18\x05 \x01(\x04\x12\x0e\n\x06\x65rrors\x18\x06 \x01(\x04\x12\x12\n\nlast_error\x18\x07 \x01(\t\x12\x0e\n\x06missed\x18\x08 \x01(\x04\x12\x0c\n\x04read\x18\t \x01(\x04\x12\r\n\x05total\x18\n \x01(\x04\x12\x10\n\x08warnings\x18\x0b \x03(\t\x12\x19\n\x11undoes_withdrawal\x18\x0c \x01(\x08\"\x1f\n\x0fGetRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"5\n\x10GetRouteResponse\x12!\n\x05route\x18\x01 \x01(\x0b\x32\x12.holdfast.v1.Route\"\"\n\x11ListRoutesRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\"F\n\x12ListRoutesResponse\x12\"\n\x06routes\x18\x01 \x03(\x0b\x32\x12.holdfast.v1.Route\x12\x0c\n\x04next\x18\x02 \x01(\t\"\"\n\x12\x44\x65leteRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x15\n\x13\x44\x65leteRouteResponse\"J\n\x14\x45xplainRoutesRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12#\n\x06record\x18\x02 \x01(\x0b\x32\x13.holdfast.v1.Record\"D\n\x15\x45xplainRoutesResponse\x12+\n\x08verdicts\x18\x01 \x03(\x0b\x32\x19.holdfast.v1.RouteVerdict\"x\n\x0cRouteVerdict\x12\r\n\x05route\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\r\n\x05where\x18\x03 \x01(\t\x12\x0f\n\x07matches\x18\x04 \x01(\x08\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\x0e\n\x06target\x18\x06 \x01(\t\x12\x0b\n\x03key\x18\x07 \x01(\x0c\"O\n\x10TestRouteRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05where\x18\x02 \x01(\t\x12\x0f\n\x07new_key\x18\x03 \x01(\t\x12\x0c\n\x04last\x18\x04 \x01(\r\"V\n\x11TestRouteResponse\x12\x0f\n\x07matches\x18\x01 \x01(\r\x12\x0e\n\x06others\x18\x02 \x01(\r\x12\x0e\n\x06\x65rrors\x18\x03 \x01(\r\x12\x10\n\x08\x65xamples\x18\x04 \x03(\t2\xfd\x04\n\x06Routes\x12G\n\x08SetRoute\x12\x1c.holdfast.v1.SetRouteRequest\x1a\x1d.holdfast.v1.SetRouteResponse\x12J\n\tSeekRoute\x12\x1d.holdfast.v1.SeekRouteRequest\x1a\x1e.holdfast.v1.SeekRouteResponse\x12P\n\x0bRepairRoute\x12\x1f.holdfast.v1.RepairRouteRequest\x1a .holdfast.v1.RepairRouteResponse\x12G\n\x08GetRoute\x12\x1c.holdfast.v1.GetRouteRequest\x1a\x1d.holdfast.v1.GetRouteResponse\x12M\n\nListRoutes\x12\x1e.holdfast.v1.ListRoutesRequest\x1a\x1f.holdfast.v1.ListRoutesResponse\x12P\n\x0b\x44\x65leteRoute\x12\x1f.holdfast.v1.DeleteRouteRequest\x1a .holdfast.v1.DeleteRouteResponse\x12V\n\rExplainRoutes\x12!.holdfast.v1.ExplainRoutesRequest\x1a\".holdfast.v1.ExplainRoutesResponse\x12J\n\tTestRoute\x12\x1d.holdfast.v1.TestRouteRequest\x1a\x1e.holdfast.v1.TestRouteResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18holdfast/v1/routes.proto\x12\x0bholdfast.v1\x1a\x15holdfast/v1/bus.proto\x1a\x19holdfast/v1/records.proto\"\xc7\x01\n\x0fRouteDefinition\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x10\n\x08patterns\x18\x02 \x03(\t\x12\x0e\n\x06target\x18\x03 \x01(\t\x12\r\n\x05where\x18\x04 \x01(\t\x12\x0f\n\x07new_key\x18\x05 \x01(\t\x12\x19\n\x11\x64\x65\x61\x64_letter_topic\x18\x06 \x01(\t\x12\x0f\n\x07\x65xclude\x18\x07 \x03(\t\x12\x1f\n\x12keep_filter_errors\x18\x08 \x01(\x08H\x00\x88\x01\x01\x42\x15\n\x13_keep_filter_errors\"\x9b\x02\n\x05Route\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x30\n\ndefinition\x18\x02 \x01(\x0b\x32\x1c.holdfast.v1.RouteDefinition\x12\x0f\n\x07version\x18\x03 \x01(\r\x12\x12\n\ndefined_by\x18\x04 \x01(\t\x12\x15\n\rdefined_at_us\x18\x05 \x01(\x03\x12\x16\n\x0ewaiting_reason\x18\x06 \x01(\t\x12\x0b\n\x03lag\x18\x07 \x01(\x04\x12(\n\x06\x63ounts\x18\x08 \x01(\x0b\x32\x18.holdfast.v1.RouteCounts\x12-\n\tpositions\x18\t \x03(\x0b\x32\x1a.holdfast.v1.RoutePosition\x12\x18\n\x10last_error_at_us\x18\n \x01(\x03\"Q\n\x0bRouteCounts\x12\x0e\n\x06routed\x18\x01 \x01(\x04\x12\x0e\n\x06\x65rrors\x18\x02 \x01(\x04\x12\x0e\n\x06missed\x18\x03 \x01(\x04\x12\x12\n\nlast_error\x18\x04 \x01(\t\"U\n\rRoutePosition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x12\n\nend_offset\x18\x04 \x01(\x03\"\x89\x01\n\x0fSetRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x30\n\ndefinition\x18\x02 \x01(\x0b\x32\x1c.holdfast.v1.RouteDefinition\x12$\n\x05start\x18\x03 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\x10\n\x08position\x18\x04 \x01(\t\"h\n\x10SetRouteResponse\x12!\n\x05route\x18\x01 \x01(\x0b\x32\x12.holdfast.v1.Route\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\x10\n\x08warnings\x18\x04 \x03(\t\x12\x0e\n\x06missed\x18\x08 \x01(\x04\"\x96\x01\n\x10SeekRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12!\n\x02to\x18\x02 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\x12\n\nrequest_id\x18\x03 \x01(\x06\x12\x10\n\x08position\x18\x04 \x01(\t\x12+\n\x07skipped\x18\x05 \x01(\x0b\x32\x1a.holdfast.v1.RoutePosition\"X\n\x11SeekRouteResponse\x12!\n\x05route\x18\x01 \x01(\x0b\x32\x12.holdfast.v1.Route\x12\x0e\n\x06missed\x18\x02 \x01(\x04\x12\x10\n\x08warnings\x18\x03 \x03(\t\"\x91\x01\n\x12RepairRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12$\n\x05start\x18\x02 \x01(\x0b\x32\x15.holdfast.v1.Position\x12\x10\n\x08position\x18\x03 \x01(\t\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\x11\n\trepair_id\x18\x05 \x01(\x06\x12\x11\n\tcontinues\x18\x06 \x01(\x08\"\xe8\x01\n\x13RepairRouteResponse\x12\x0c\n\x04\x64one\x18\x01 \x01(\x08\x12\x0e\n\x06\x63opied\x18\x02 \x01(\x04\x12\x0f\n\x07present\x18\x03 \x01(\x04\x12\x14\n\x0c\x64\x65\x61\x64_letters\x18\x04 \x01(\x04\x12\x0e\n\x06\x65rased\x18\x05 \x01(\x04\x12\x0e\n\x06\x65rrors\x18\x06 \x01(\x04\x12\x12\n\nlast_error\x18\x07 \x01(\t\x12\x0e\n\x06missed\x18\x08 \x01(\x04\x12\x0c\n\x04read\x18\t \x01(\x04\x12\r\n\x05total\x18\n \x01(\x04\x12\x10\n\x08warnings\x18\x0b \x03(\t\x12\x19\n\x11undoes_withdrawal\x18\x0c \x01(\x08\"\x1f\n\x0fGetRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"5\n\x10GetRouteResponse\x12!\n\x05route\x18\x01 \x01(\x0b\x32\x12.holdfast.v1.Route\"\"\n\x11ListRoutesRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\"F\n\x12ListRoutesResponse\x12\"\n\x06routes\x18\x01 \x03(\x0b\x32\x12.holdfast.v1.Route\x12\x0c\n\x04next\x18\x02 \x01(\t\"\"\n\x12\x44\x65leteRouteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x15\n\x13\x44\x65leteRouteResponse\"J\n\x14\x45xplainRoutesRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12#\n\x06record\x18\x02 \x01(\x0b\x32\x13.holdfast.v1.Record\"D\n\x15\x45xplainRoutesResponse\x12+\n\x08verdicts\x18\x01 \x03(\x0b\x32\x19.holdfast.v1.RouteVerdict\"x\n\x0cRouteVerdict\x12\r\n\x05route\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\r\n\x05where\x18\x03 \x01(\t\x12\x0f\n\x07matches\x18\x04 \x01(\x08\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\x0e\n\x06target\x18\x06 \x01(\t\x12\x0b\n\x03key\x18\x07 \x01(\x0c\"O\n\x10TestRouteRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05where\x18\x02 \x01(\t\x12\x0f\n\x07new_key\x18\x03 \x01(\t\x12\x0c\n\x04last\x18\x04 \x01(\r\"V\n\x11TestRouteResponse\x12\x0f\n\x07matches\x18\x01 \x01(\r\x12\x0e\n\x06others\x18\x02 \x01(\r\x12\x0e\n\x06\x65rrors\x18\x03 \x01(\r\x12\x10\n\x08\x65xamples\x18\x04 \x03(\t2\xfd\x04\n\x06Routes\x12G\n\x08SetRoute\x12\x1c.holdfast.v1.SetRouteRequest\x1a\x1d.holdfast.v1.SetRouteResponse\x12J\n\tSeekRoute\x12\x1d.holdfast.v1.SeekRouteRequest\x1a\x1e.holdfast.v1.SeekRouteResponse\x12P\n\x0bRepairRoute\x12\x1f.holdfast.v1.RepairRouteRequest\x1a .holdfast.v1.RepairRouteResponse\x12G\n\x08GetRoute\x12\x1c.holdfast.v1.GetRouteRequest\x1a\x1d.holdfast.v1.GetRouteResponse\x12M\n\nListRoutes\x12\x1e.holdfast.v1.ListRoutesRequest\x1a\x1f.holdfast.v1.ListRoutesResponse\x12P\n\x0b\x44\x65leteRoute\x12\x1f.holdfast.v1.DeleteRouteRequest\x1a .holdfast.v1.DeleteRouteResponse\x12V\n\rExplainRoutes\x12!.holdfast.v1.ExplainRoutesRequest\x1a\".holdfast.v1.ExplainRoutesResponse\x12J\n\tTestRoute\x12\x1d.holdfast.v1.TestRouteRequest\x1a\x1e.holdfast.v1.TestRouteResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -47,35 +47,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SETROUTERESPONSE']._serialized_start=889
   _globals['_SETROUTERESPONSE']._serialized_end=993
   _globals['_SEEKROUTEREQUEST']._serialized_start=996
-  _globals['_SEEKROUTEREQUEST']._serialized_end=1143
-  _globals['_SEEKROUTERESPONSE']._serialized_start=1145
-  _globals['_SEEKROUTERESPONSE']._serialized_end=1233
-  _globals['_REPAIRROUTEREQUEST']._serialized_start=1236
-  _globals['_REPAIRROUTEREQUEST']._serialized_end=1381
-  _globals['_REPAIRROUTERESPONSE']._serialized_start=1384
-  _globals['_REPAIRROUTERESPONSE']._serialized_end=1616
-  _globals['_GETROUTEREQUEST']._serialized_start=1618
-  _globals['_GETROUTEREQUEST']._serialized_end=1649
-  _globals['_GETROUTERESPONSE']._serialized_start=1651
-  _globals['_GETROUTERESPONSE']._serialized_end=1704
-  _globals['_LISTROUTESREQUEST']._serialized_start=1706
-  _globals['_LISTROUTESREQUEST']._serialized_end=1740
-  _globals['_LISTROUTESRESPONSE']._serialized_start=1742
-  _globals['_LISTROUTESRESPONSE']._serialized_end=1812
-  _globals['_DELETEROUTEREQUEST']._serialized_start=1814
-  _globals['_DELETEROUTEREQUEST']._serialized_end=1848
-  _globals['_DELETEROUTERESPONSE']._serialized_start=1850
-  _globals['_DELETEROUTERESPONSE']._serialized_end=1871
-  _globals['_EXPLAINROUTESREQUEST']._serialized_start=1873
-  _globals['_EXPLAINROUTESREQUEST']._serialized_end=1947
-  _globals['_EXPLAINROUTESRESPONSE']._serialized_start=1949
-  _globals['_EXPLAINROUTESRESPONSE']._serialized_end=2017
-  _globals['_ROUTEVERDICT']._serialized_start=2019
-  _globals['_ROUTEVERDICT']._serialized_end=2139
-  _globals['_TESTROUTEREQUEST']._serialized_start=2141
-  _globals['_TESTROUTEREQUEST']._serialized_end=2220
-  _globals['_TESTROUTERESPONSE']._serialized_start=2222
-  _globals['_TESTROUTERESPONSE']._serialized_end=2308
-  _globals['_ROUTES']._serialized_start=2311
-  _globals['_ROUTES']._serialized_end=2948
+  _globals['_SEEKROUTEREQUEST']._serialized_end=1146
+  _globals['_SEEKROUTERESPONSE']._serialized_start=1148
+  _globals['_SEEKROUTERESPONSE']._serialized_end=1236
+  _globals['_REPAIRROUTEREQUEST']._serialized_start=1239
+  _globals['_REPAIRROUTEREQUEST']._serialized_end=1384
+  _globals['_REPAIRROUTERESPONSE']._serialized_start=1387
+  _globals['_REPAIRROUTERESPONSE']._serialized_end=1619
+  _globals['_GETROUTEREQUEST']._serialized_start=1621
+  _globals['_GETROUTEREQUEST']._serialized_end=1652
+  _globals['_GETROUTERESPONSE']._serialized_start=1654
+  _globals['_GETROUTERESPONSE']._serialized_end=1707
+  _globals['_LISTROUTESREQUEST']._serialized_start=1709
+  _globals['_LISTROUTESREQUEST']._serialized_end=1743
+  _globals['_LISTROUTESRESPONSE']._serialized_start=1745
+  _globals['_LISTROUTESRESPONSE']._serialized_end=1815
+  _globals['_DELETEROUTEREQUEST']._serialized_start=1817
+  _globals['_DELETEROUTEREQUEST']._serialized_end=1851
+  _globals['_DELETEROUTERESPONSE']._serialized_start=1853
+  _globals['_DELETEROUTERESPONSE']._serialized_end=1874
+  _globals['_EXPLAINROUTESREQUEST']._serialized_start=1876
+  _globals['_EXPLAINROUTESREQUEST']._serialized_end=1950
+  _globals['_EXPLAINROUTESRESPONSE']._serialized_start=1952
+  _globals['_EXPLAINROUTESRESPONSE']._serialized_end=2020
+  _globals['_ROUTEVERDICT']._serialized_start=2022
+  _globals['_ROUTEVERDICT']._serialized_end=2142
+  _globals['_TESTROUTEREQUEST']._serialized_start=2144
+  _globals['_TESTROUTEREQUEST']._serialized_end=2223
+  _globals['_TESTROUTERESPONSE']._serialized_start=2225
+  _globals['_TESTROUTERESPONSE']._serialized_end=2311
+  _globals['_ROUTES']._serialized_start=2314
+  _globals['_ROUTES']._serialized_end=2951
 # @@protoc_insertion_point(module_scope)

@@ -100,18 +100,18 @@ class SetRouteResponse(_message.Message):
     def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: bool = ..., warnings: _Optional[_Iterable[str]] = ..., missed: _Optional[int] = ...) -> None: ...
 
 class SeekRouteRequest(_message.Message):
-    __slots__ = ("name", "to", "request_id", "position", "skip")
+    __slots__ = ("name", "to", "request_id", "position", "skipped")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
-    SKIP_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
     name: str
     to: _bus_pb2.Position
     request_id: int
     position: str
-    skip: RoutePosition
-    def __init__(self, name: _Optional[str] = ..., to: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., request_id: _Optional[int] = ..., position: _Optional[str] = ..., skip: _Optional[_Union[RoutePosition, _Mapping]] = ...) -> None: ...
+    skipped: RoutePosition
+    def __init__(self, name: _Optional[str] = ..., to: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., request_id: _Optional[int] = ..., position: _Optional[str] = ..., skipped: _Optional[_Union[RoutePosition, _Mapping]] = ...) -> None: ...
 
 class SeekRouteResponse(_message.Message):
     __slots__ = ("route", "missed", "warnings")
