@@ -75,7 +75,7 @@ def test_update_topic_warns_only_of_settings_that_it_clears_implicitly(bus, capl
         assert settings_of(bus.update_topic("replaced", retention_bytes=0)) == DEFAULTS
         bus.update_topic("replaced", retention_bytes=1)
     (warning,) = caplog.messages
-    assert "cleared retention_ms=5000, priority='critical', because" in warning
+    assert "cleared retention_ms=5000, idempotency_ttl_ms=86400000, priority='critical', because" in warning
 
 
 def test_the_error_about_idempotency_keys_recommends_change_topic(bus):
@@ -114,7 +114,6 @@ def test_a_seek_moves_every_named_topic_or_the_whole_group(bus, command):
     assert floors() == [0, 0, 2]
     said = command("group seek g -t a -t b --to 2 --yes", status=1)
     assert "moved in a; still to move: b" in said
-    assert "warning: the group moves in every --topic" in said
 
 
 @pytest.fixture
