@@ -13,5 +13,5 @@ def number_snapshots_as_of(level, monkeypatch):
 
 def serve_every_level(monkeypatch):
     """Let clients write at a level that this release does not serve."""
-    for module in ("rpc.node.feature_level", "client.transport.old_brokers"):
-        monkeypatch.setattr(f"holdfast.{module}.LOWEST_SERVED", FIRST)
+    monkeypatch.setattr("holdfast.rpc.node.feature_level.LOWEST_SERVED", FIRST)
+    monkeypatch.setattr("holdfast.client.transport.connection.too_old", lambda status: None)
