@@ -59,7 +59,8 @@ def test_a_group_is_created_described_changed_and_deleted(alone: Holdfast) -> No
     assert "GROUP_CONFLICT" in alone("group", "create", "billing", "-t", "orders", status=1).stderr
 
     changed = _json(alone, "update", "billing", "--attempts", "7", "--start", "2013-07-04T12:00:00Z")
-    assert changed["definition"] == made["definition"] | {"attempts": 7, "start": "2013-07-04T12:00:00Z"}
+    start = {"start": "2013-07-04T12:00:00Z", "time_basis": "append"}
+    assert changed["definition"] == made["definition"] | {"attempts": 7} | start
     assert changed["generation"] > made["generation"]
     loose = _json(alone, "update", "billing", "--attempts", "0", "--dead-letter", "none")
     assert loose["definition"]["dead_letter"] is None
