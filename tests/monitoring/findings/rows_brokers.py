@@ -535,7 +535,7 @@ async def a_broker_that_the_majority_contradicts(scene):
 @row("states_differ", "StatesDiffer")
 async def a_difference_between_two_releases(scene):
     await scene.begin(3)
-    scene.patch.setattr(wiring, "version", lambda _: "1.2.99")
+    scene.patch.setattr(wiring, "version", lambda _: "2.0.99")
     await change_digest(scene, node_id := await scene.follower())
     await diverge(scene, node_id)
     assert "run different releases" in (yield).advice
