@@ -59,7 +59,7 @@ async def test_the_secret_of_a_token_is_not_sent_to_the_broker() -> None:
     token = await bus.create_token("billing", expires=timedelta(days=90), note="invoices")
     (request,) = bus.requests
     assert tokens.parse(token) == (request.id, request.secret_hash)
-    assert token.rpartition("_")[2].encode() not in request.SerializeToString()
+    assert token.split("_", 2)[2].encode() not in request.SerializeToString()
     assert 0 <= request.expires_at_us / 1e6 - (before + timedelta(days=90)).timestamp() < 60
     assert (request.identity, request.note) == ("billing", "invoices")
 
