@@ -98,3 +98,31 @@ ACCEPTED |= {
 ACCEPTED["tests/arrow/e2e/test_arrow.py::test_serializers_for_json_do_not_change_a_column"] = Accepted(
     "correction", "refuse such an object", "stored as stars"
 )
+_CHANGES = "tests/cli/e2e/test_reported_changes.py"
+ACCEPTED |= {
+    test: Accepted("correction", 'create the topic with `idempotency_ttl="none"`', message)
+    for test, message in (
+        ("tests/docs/test_snippets.py::test_snippets_run[docs/build/files.md]", "remembered for 1d"),
+        (f"{_CHANGES}::test_the_error_about_idempotency_keys_recommends_change_topic", "DID NOT RAISE"),
+        (
+            f"{_CHANGES}::test_update_topic_warns_only_of_settings_that_it_clears_implicitly",
+            "ttl_ms=86400000",
+        ),
+    )
+}
+ACCEPTED["tests/docs/test_snippets.py::test_snippets_run[docs/build/repartitioning.md]"] = Accepted(
+    "correction", "the command now refuses to take such a group's records", "add --yes"
+)
+_BREAKER = (
+    "tests/groups/test_pause_commands.py::test_a_retry_names_an_open_breaker_and_a_resume_ends_its_rest"
+)
+ACCEPTED |= {
+    test: Accepted("wording", "No message names a release before 1.4 any more.", message)
+    for test, message in (
+        (f"{_CHANGES}::test_a_seek_moves_every_named_topic_or_the_whole_group", "moves in every --topic"),
+        (f"{_BREAKER}[False]", "release 1.1 or earlier"),
+        (f"{_BREAKER}[True]", "release 1.1 or earlier"),
+        # This test runs test_deploys.py, which expects a hint about 0.5, and a warning that is now a refusal.
+        ("tests/schemas/test_lowest_pydantic.py::test_the_laws_hold_under_the_lowest_pydantic", "deploys.py"),
+    )
+}
