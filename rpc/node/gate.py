@@ -53,8 +53,8 @@ def check_history(named: str, own: bytes) -> None:
         )
 
 
-class HistoryCheck(Handler):
-    """Checks the history of each call to one service. Calls that name no history pass.
+class Gate(Handler):
+    """Checks the feature level for each call to one service, and the history if the call names one.
 
     A standby changes its history when it follows a promoted one. Its open calls end then, because they may
     hold offsets of the former history. They also end when the broker is fenced or has diverged.
