@@ -286,7 +286,8 @@ async def test_an_erase_names_former_targets_also_behind_a_deleted_topic(bus, te
     assert await letter_counts(bus) == {"dead": 1}
     await bus.redrive_dead_letters("dead", to="history", force=True)
     test.restart_broker()
-    assert (await bus.erase("users", "ada", keep_in="table")).other_topics == ("history", "table")
+    assert (await bus.erase("users", "ada", keep_in="table")).other_topics == ("table",)
+    assert await values(bus, "history") == []
 
 
 async def test_a_topic_with_too_many_sources_is_always_named(bus, test, monkeypatch):
@@ -300,7 +301,7 @@ async def test_a_topic_with_too_many_sources_is_always_named(bus, test, monkeypa
 async def test_topics_without_a_grant_are_only_counted(bus, monkeypatch):
     await route(bus, "users", "history", dead_letter="dead")
     monkeypatch.setattr(Policy, "may", lambda self, need: need.name != "history")
-    done = await bus.erase("users", "ada", keep_in="*")
+    done = await bus.erase("users", "ada", keep_in="history")
     assert (done.other_topics, done.hidden_topics) == ((), 1)
 
 

@@ -90,13 +90,55 @@ def test_the_redriven_copy_of_a_letter_of_a_letter_goes_too(shop):
     assert stored(shop, "dead") == sorted(OTHERS * 2)
 
 
-def test_a_letter_of_a_letter_goes_also_if_the_first_letter_has_expired(shop):
+@pytest.mark.parametrize("end", ["expires", "is deleted"])
+def test_a_letter_of_a_letter_of_unknown_origin_stays_and_is_named(shop, end):
     reject_all(shop.bus, "review", "dead", "deader")
-    shop.bus.change_topic("dead", retention="1h")
-    shop.test.advance("2h")
-    assert stored(shop, "dead") == []
-    shop.bus.erase("people", "ada")
+    if end == "expires":
+        shop.bus.change_topic("dead", retention="1h")
+        shop.test.advance("2h")
+    else:
+        shop.test.advance(600)
+        for group in ("crm", "review"):
+            shop.bus.delete_group(group)
+        shop.bus.delete_topic("dead")
+    assert "deader" in shop.bus.erase("people", "ada", dry_run=True).other_topics
+    assert "may remain in deader" in shop("erase ada --topic people --yes", status=1).err
+    assert stored(shop, "deader") == ["people ada", *OTHERS]
+    shop.bus.erase(["people", "ships" if end == "expires" else "deader"], "ada")
     assert stored(shop, "deader") == ["people bob", "ships bob"]
+
+
+def test_the_copies_of_a_redrive_to_another_topic_go_too_and_so_do_their_letters(shop):
+    shop.bus.create_topic("again")
+    shop.bus.publish("again", "note ada", key="ada")
+    shop.bus.redrive_dead_letters("dead", to="again")
+    reject_all(shop.bus, "second", "again", "deader")
+    assert shop.bus.erase("people", "ada").other_topics == ()
+    assert stored(shop, "again") == stored(shop, "deader") == ["note ada", *OTHERS]
+
+
+@pytest.mark.parametrize(("source", "target"), [("people", "dead"), ("dead", "alerts")])
+def test_the_copies_of_a_deleted_route_among_dead_letters_stay_and_are_named(shop, source, target):
+    shop.bus.create_topic("alerts")
+    shop.bus.set_route("gone", source, to=target, start="earliest")
+    shop.test.settle()
+    shop.bus.delete_route("gone")
+    with pytest.raises(FailedPreconditionError, match=f"may remain in {target}. They are from a deleted"):
+        shop.bus.erase("people", "ada")
+    assert shop.bus.erase("people", "ada", keep_in=target).other_topics == (target,)
+    assert stored(shop, target).count("people ada") == 1
+    shop(f"erase ada --topic people --topic {target} --yes")
+    assert "people ada" not in stored(shop, target)
+
+
+@pytest.mark.parametrize("level", [11, 12])
+def test_nothing_is_removed_from_a_kept_topic(shop, monkeypatch, level):
+    monkeypatch.setattr(FeatureLevel, "present", level)
+    for topics, kept in [("*", "dead"), ("*", "de*"), (["people", "dead"], "dead")]:
+        with pytest.raises(InvalidArgumentError, match="would cover dead"):
+            shop.bus.erase(topics, "ada", keep_in=kept)
+    assert "copies may be in dead" in shop("erase ada --topic people --keep-in dead --yes").err
+    assert (stored(shop, "people"), stored(shop, "dead")) == (["people bob"], ["people ada", *OTHERS])
 
 
 def test_a_redrive_during_the_erase_restores_nothing(shop, monkeypatch):
@@ -157,7 +199,7 @@ def test_without_grants_it_erases_what_it_may_and_then_fails(shop, monkeypatch, 
 def test_below_level_12_it_fails_until_the_dead_letter_topic_is_named(shop, monkeypatch):
     monkeypatch.setattr(FeatureLevel, "present", 11)
     with pytest.raises(FailedPreconditionError, match=r"may remain in dead\. .*feature level 12"):
-        shop.bus.erase("people", "ada", keep_in="*")
+        shop.bus.erase("people", "ada")
     assert stored(shop, "people") == ["people bob"]
     assert shop.bus.erase(["people", "dead"], "ada").records == 2
 

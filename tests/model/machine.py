@@ -216,9 +216,9 @@ class Shop(RuleBasedStateMachine):
 
     @step(topics=one_of(TOPICS, SOURCES, (PRICES,), (GROUP_LETTERS,)), key=keys)
     async def erase(self, topics, key):
-        listed = self.model.listed(*TOPICS)
-        planned = await self.bus.erase(topics, [key], dry_run=True)
-        result = await self._erasing(self.bus.erase(topics, [key], keep_in="*"))
+        listed, kept = self.model.listed(*TOPICS), [each for each in TARGETS if each not in topics]
+        planned = await self.bus.erase(topics, [key], keep_in=kept, dry_run=True)
+        result = await self._erasing(self.bus.erase(topics, [key], keep_in=kept))
         assert result.records == self.model.erase(topics, key), "the count of an erase"
         assert set(result.other_topics) >= self.model.holders_of_copies(topics, key), "the other topics"
         assert (planned.records, planned.other_topics) == (result.records, result.other_topics), "a dry run"

@@ -216,9 +216,9 @@ class Model:
             earlier = letter.original
             if earlier.topic in topics:
                 return True
-            # A letter of a letter is judged by that letter, or by its key if that letter is not at hand.
+            # A letter of a letter is judged by that letter, and goes if that one was removed.
             is_followed = earlier.topic == GROUP_LETTERS and set(topics) & set(SOURCES)
-            return is_followed and (earlier.removed or earlier.chunk_end or is_covered(earlier))
+            return is_followed and (earlier.removed or is_covered(earlier))
 
         letters = [each for each in self.stored(*LETTERS) if each.key == key and each.topic not in topics]
         found += filter(is_covered, letters)

@@ -47,7 +47,7 @@ def erase(
         typer.Option(
             "--keep-in",
             metavar="TOPIC",
-            help="Let the copies stay that routes have made in this topic or pattern. May be repeated.",
+            help="Let the copies and dead letters in this topic or pattern stay. May be repeated.",
         ),
     ] = None,
     yes: Yes = False,
