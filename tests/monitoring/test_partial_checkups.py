@@ -79,7 +79,7 @@ async def test_old_figures_come_with_their_age(client, test, monkeypatch):
 def broker_readings(monkeypatch):
     """List the readings of the broker that a later fixture starts. A TestBus does not serve them."""
     made = []
-    monkeypatch.setattr(activity, "Readings", lambda node: made.append(readings.Readings(node)) or made[-1])
+    monkeypatch.setattr(activity, "Readings", lambda *args: made.append(readings.Readings(*args)) or made[-1])
     return made
 
 

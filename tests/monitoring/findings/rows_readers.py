@@ -509,3 +509,17 @@ async def a_group_that_has_lost_a_topic_of_its_handler(scene):
     yield
     await stop()
     await scene.work(succeed, ["orders", "refunds"])
+
+
+@row("rival_programs")
+async def two_programs_in_one_group(scene):
+    async def mail(order: bytes) -> None:
+        """Stand for the handler of another program."""
+
+    bus = await scene.begin()
+    await scene.work(succeed, ordering="key")
+    await scene.work(succeed, ordering="key")
+    assert "rival_programs" not in [name for _, name, *_ in (await bus.activity()).readings]
+    stop = await scene.work(mail, ordering="key")
+    assert (yield).page == ("groups", "billing")
+    await stop()

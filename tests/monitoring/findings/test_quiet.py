@@ -10,6 +10,7 @@ from holdfast.v1.methods import Cluster, Monitoring
 
 from .rows_access import files, secure
 from .rows_brokers import lag_for_a_minute, let_time_out, sample
+from .rows_readers import fail, group, handle
 from .scene import Scene
 
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")
@@ -40,6 +41,19 @@ async def test_a_few_failures_among_many_attempts_are_no_storm(scene, reader):
     else:
         records = await bus.receive("billing", max_records=200, wait=30)
         await bus.settle([it.token for it in records[10:]], nacks=[Nack(it.token) for it in records[:10]])
+    assert await titles(bus, "failed_attempts") == []
+
+
+@pytest.mark.parametrize("cure", ["repair", "deletion"])
+async def test_failed_attempts_are_reported_only_until_the_cure(scene, cure):
+    bus = await group(scene, 12, ordering="key", retry=holdfast.Retry(initial=20, maximum=20))
+    await fail(bus)
+    scene.skip(60)
+    await bus.summary()
+    assert await titles(bus, "failed_attempts")
+    await (handle(bus) if cure == "repair" else bus.delete_group("billing"))
+    scene.skip(15)
+    await bus.summary()
     assert await titles(bus, "failed_attempts") == []
 
 

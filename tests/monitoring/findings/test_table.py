@@ -64,6 +64,7 @@ async def test_an_incident_raises_its_own_alerts(row, tmp_path, monkeypatch):
         "a_route_that_cannot_read_the_value",
         "a_renamed_route_beside_its_former_self",
         "a_group_that_gets_each_record_twice",
+        "two_programs_in_one_group",
     ]
 )
 @pytest.mark.not_with_secure("has certificates of its own")
