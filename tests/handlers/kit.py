@@ -148,6 +148,9 @@ class FakeConnection:
         self._said.set()
         return NOTHING
 
+    def report_late_call(self, text: str) -> None:
+        pass
+
     def pause(self, *, breaker: bool = False) -> None:
         self.flow.append("pause")
 

@@ -91,12 +91,28 @@ def work(job: str, record: holdfast.Record):
 """
 
 
-@pytest.mark.parametrize(("connect", "workers"), [("connect", "1"), ("connect_sync", "2")])
+HANGING_IN_A_THREAD = """
+import asyncio, logging, threading, holdfast
+bus = holdfast.{connect}({address!r})
+
+@bus.subscriber("jobs", group="work", timeout=1, concurrency=2)
+async def work(job: str, record: holdfast.Record):
+    logging.info("%s began attempt %d", job, record.attempt)
+    if record.attempt == 1:
+        await asyncio.to_thread(threading.Event().wait)
+"""
+
+
+@pytest.mark.parametrize(
+    ("hanging", "connect", "workers"),
+    [(HANGING, "connect", "1"), (HANGING, "connect_sync", "2"), (HANGING_IN_A_THREAD, "connect_sync", "1")],
+    ids=["connect-1", "connect_sync-2", "to_thread"],
+)
 async def test_a_process_whose_thread_holds_a_key_for_too_long_is_replaced(
-    tmp_path, address, connect, workers
+    tmp_path, address, hanging, connect, workers
 ):
     program, options = (
-        HANGING.format(connect=connect, address=address),
+        hanging.format(connect=connect, address=address),
         ("--workers", workers, "--grace", "0.1"),
     )
     async with supervised(tmp_path, program, options=options) as (process, logged):
