@@ -28,7 +28,7 @@ from holdfast.web.app import create_app
 from holdfast.web.pages import searching
 from holdfast.web.pages.forms import Fields
 from holdfast.web.settings import Settings
-from tests.support.console import hidden_fields, words
+from tests.support.console import answer, hidden_fields, words
 
 MARKUP = '<img src=x onerror="alert(1)">'
 DEFINITION = GroupDefinition(
@@ -362,9 +362,9 @@ async def test_a_large_value_is_shown_in_part_and_downloaded_whole(shop):
 
 async def test_a_record_is_published_and_published_again_unchanged(shop):
     form = {"key": "ada", "value": "a\r\nb", "headers": "region=eu\r\n", "step": "publish"}
-    refused = await shop.http.post("/topics/orders/publish", data=form | {"headers": "region"})
+    refused = await answer(shop.http, "/topics/orders/publish", form | {"headers": "region"})
     assert (refused.status_code, 'value="ada"' in refused.text) == (400, True)
-    await shop.http.post("/topics/orders/publish", data=form)
+    await answer(shop.http, "/topics/orders/publish", form)
     await shop.bus.publish("orders", b"a\r\n\xff", b"\0", headers={"h": b"\xfe"})
     page = await get(shop, "/topics/orders/publish", partition=0, offset=1)
     await shop.http.post("/topics/orders/publish-again", data=hidden_fields(page))
@@ -410,9 +410,10 @@ async def test_a_move_by_event_time_warns_of_late_events_and_one_by_append_time_
 
 async def test_a_parked_record_is_discarded_after_a_question(shop):
     await handle(shop, [lambda record: record.park(error="wait")])
-    page = await get(shop, "/groups/billing/parked", topic="orders", partition=0, offset=0, discard=1)
+    place = {"topic": "orders", "partition": 0, "offset": 0}
+    pages = [await get(shop, "/groups/billing/parked", **place, discard=1) for _ in range(2)]
     assert len(await shop.bus.retries("billing")) == 1
-    for done in ("discarded", "unchanged"):
+    for page, done in zip(pages, ("discarded", "unchanged"), strict=True):
         response = await shop.http.post("/groups/billing/parked", data=hidden_fields(page))
         assert response.headers["location"] == f"/groups/billing?done={done}"
 
@@ -467,7 +468,7 @@ async def test_timers_are_searched_paged_paused_and_run(shop):
     more_schedules, more_delayed = map(html.unescape, re.findall('href="([^"]*)">Next', first))
     assert await carts(more_delayed) == ["50", "51"]
     for change in ("pause", "run"):
-        await shop.http.post(f"/routing/timers/s51/{change}")
+        await answer(shop.http, f"/routing/timers/s51/{change}")
     await shop.test.settle()
     assert "paused Run now Resume 51 to 52 of 52" in words(await get(shop, more_schedules))
     assert len(shop.test.records("large")) == 1
@@ -512,7 +513,7 @@ async def test_dead_letters_are_grouped_and_each_action_covers_only_its_own(shop
     page = await get(shop, next(each for each in links if "discard" in each and "user" in each))
     await shop.http.post("/dead-letters/dead/discard", data=hidden_fields(page))
     assert await left() == [2]
-    assert (await shop.http.post("/dead-letters/dead/discard")).status_code == 400
+    assert (await answer(shop.http, "/dead-letters/dead/discard", {"limit": ""})).status_code == 400
     page = await get(shop, "/dead-letters/dead/redrive", partition=0, offset=2)
     await shop.http.post("/dead-letters/dead/redrive", data=hidden_fields(page))
     assert await left() == []
@@ -589,14 +590,14 @@ async def test_the_page_of_a_group_does_not_present_a_returned_prefetch_as_failu
 
 async def test_a_replay_is_started_followed_paused_and_cancelled(shop):
     await handle(shop, [lambda record: record.ack()] * 3)
-    assert (await shop.http.post("/groups/billing/replay", data={"name": "fix"})).status_code == 400
-    await shop.http.post("/groups/billing/replay", data={"name": "fix", "from": "earliest", "rate": "5"})
+    assert (await answer(shop.http, "/groups/billing/replay", {"name": "fix"})).status_code == 400
+    await answer(shop.http, "/groups/billing/replay", {"name": "fix", "from": "earliest", "rate": "5"})
     assert "0 of 3 records handled, 0 filtered, 0 dead, 0 missed" in words(await get(shop, "/groups/billing"))
-    await shop.http.post("/replays/fix/pause")
+    await answer(shop.http, "/replays/fix/pause")
     assert (await shop.bus.replay_info("fix")).state == "paused"
-    await shop.http.post("/replays/fix/resume")
+    await answer(shop.http, "/replays/fix/resume")
     assert ((it := await shop.bus.replay_info("fix")).state, it.rate) == ("running", 5)
-    await shop.http.post("/replays/fix/cancel")
+    await answer(shop.http, "/replays/fix/cancel")
     assert await shop.bus.replays() == []
 
 
@@ -606,7 +607,7 @@ async def test_a_condition_is_tried_and_a_delayed_record_is_cancelled(shop):
     assert "Match 2 Do not match 1 Errors 1" in tried
     await shop.bus.publish_later("orders", b"x", delay=60, name="cart")
     assert "cart" in await get(shop, "/routing/timers")
-    await shop.http.post("/routing/timers/cancel", data={"topic": "orders", "name": "cart"})
+    await answer(shop.http, "/routing/timers/cancel?topic=orders&name=cart")
     assert await shop.bus.delayed("orders") == []
 
 

@@ -16,7 +16,7 @@ from holdfast.rpc.services.groups.dead_letter_steps import Steps
 from holdfast.testing import TestBus
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings
-from tests.support.console import hidden_fields, shown_page, words
+from tests.support.console import hidden_fields, words
 
 #: The dead letters of these keys lie in the first and the second partition.
 FIRST, SECOND = (next(key for key in "abcdef" if partition_for(key.encode(), 2) == n) for n in (0, 1))
@@ -142,12 +142,11 @@ def test_an_interrupted_command_says_what_is_left(shop, monkeypatch, command):
 
 
 def test_the_console_discards_only_what_it_has_counted_and_says_how_many(shop):
-    form = hidden_fields(shown_page(shop, "/dead-letters/dead/discard"))
-    shop.do(reject, FIRST, 3)
-
     async def post(bus):
         transport = httpx.ASGITransport(create_app(Settings(endpoints=[]), lambda token: bus))
         async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as http:
+            form = hidden_fields((await http.get("/dead-letters/dead/discard")).text)
+            await reject(bus, FIRST, 3)
             headers = {"origin": "http://localhost"}
             return await http.post(
                 "/dead-letters/dead/discard", data=form, headers=headers, follow_redirects=True

@@ -74,3 +74,11 @@ def hidden_fields(page):
 
 def words(page):
     return " ".join(html.unescape(re.sub("<[^>]*>", " ", page)).split())
+
+
+async def answer(http, address, fields=(), **options):
+    """Open the question at an address, and send its form with some more fields."""
+    question = await http.get(address)
+    assert question.status_code == 200, words(question.text)
+    form = hidden_fields(question.text) | dict(fields)
+    return await http.post(address.partition("?")[0], data=form, **options)

@@ -1,5 +1,6 @@
 // Connects the markup to its behaviour. Templates ask for behaviour with data-* attributes.
 
+import "./forms.js";
 import { keepCurrent, load } from "./live.js";
 import { streamForm } from "./streams.js";
 

@@ -11,7 +11,7 @@ import pytest
 from holdfast import GroupDefinition, Nack, Retry
 from holdfast.operations.delayed_of_group import DelayedOfGroup, delayed_of_group
 from holdfast.rpc.node.caller import Port
-from tests.support.console import serve
+from tests.support.console import answer, serve
 from tests.support.secure_clients import secured
 
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")
@@ -67,7 +67,7 @@ async def test_pages_ask_for_a_token_and_offer_only_what_it_allows(tmp_path):
                     found = [offer for offer in offers if offer in response.text]
                     assert found == (offers if identity == "admin" else []), (identity, path)
                 assert "Certificate expires" in (await http.get("/cluster")).text
-            assert (await http.post("/groups/billing/move", data={"to": "latest"})).status_code == 403
+            assert (await answer(http, "/groups/billing/pause")).status_code == 403
             await http.post("/sign-in", data={"token": await bus.create_token("nobody")})
             for path in ("/topics", "/groups", "/dead-letters", "/routing"):
                 assert "you have no grant" in (await http.get(path)).text, path

@@ -1,0 +1,261 @@
+"""A form acts once, and only on what its question showed."""
+
+from __future__ import annotations
+
+import asyncio
+import html
+import re
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from datetime import UTC, datetime
+from types import SimpleNamespace
+from urllib.parse import parse_qsl, urlsplit
+
+import httpx
+import pytest
+from fastapi.routing import iter_route_contexts
+
+import holdfast
+from holdfast import GroupDefinition, Nack, Retry
+from holdfast.errors import DeadlineExceededError, NoLeaderError, OutcomeUnknownError
+from holdfast.testing import TestBus
+from holdfast.web.app import create_app
+from holdfast.web.pages.sent_forms import SentForms
+from holdfast.web.settings import Settings
+from tests.support.console import answer, hidden_fields, words
+
+DEFINITION = GroupDefinition(
+    topics=["orders"], ordering="key", retry=Retry(attempts=9, initial=600, maximum=600), dead_letter="dead"
+)
+PUBLISH, TYPED = "/topics/orders/publish", {"value": "refund 17", "step": "publish"}
+RUN, SEEK = "/routing/timers/nightly/run", "/groups/billing/move?to=earliest"
+
+
+class Watched:
+    """Stands in for a client, and lists the names of the calls that are made."""
+
+    def __init__(self, bus):
+        self._bus, self.calls = bus, []
+
+    def __getattr__(self, name):
+        self.calls.append(name)
+        return getattr(self._bus, name)
+
+
+def browser(app):
+    transport, headers = httpx.ASGITransport(app), {"accept": "text/html"}
+    return httpx.AsyncClient(transport=transport, base_url="http://localhost", headers=headers)
+
+
+@asynccontextmanager
+async def console():
+    bus = holdfast.connect("broker.invalid:7450")
+    watched = Watched(bus)
+    app = create_app(Settings(endpoints=[]), lambda token: watched)
+    async with TestBus(bus, start=datetime(2020, 1, 1, tzinfo=UTC)) as test, bus, browser(app) as http:
+        for topic in ("orders", "dead", "jobs"):
+            await bus.create_topic(topic, partitions=1)
+        await bus.create_group("billing", DEFINITION)
+        await bus.set_schedule("nightly", "jobs", b"report", every=86_400)
+        await bus.publish_later("orders", b"x", delay=3_600, name="cart")
+        yield SimpleNamespace(test=test, bus=bus, http=http, app=app, calls=watched.calls)
+
+
+@pytest.fixture
+async def shop():
+    async with console() as world:
+        yield world
+
+
+async def make_trouble(world):
+    """Give the console a reason to offer each of its actions."""
+    bus = world.bus
+    await bus.publish_many("orders", [b"\xff", *[b"x"] * 6], list("abcdefg"))
+    tokens = [each.token for each in await bus.receive("billing", 7, wait=0)]
+    how = ("retry", "retry", "park", "reject", "reject")
+    await bus.settle(tokens[:2], nacks=[Nack(it, "bad", to) for it, to in zip(tokens[2:], how, strict=True)])
+    await bus.create_group("mail", DEFINITION)
+    await bus.settle([each.token for each in await bus.receive("mail", 7, wait=0)])
+    await bus.start_replay("fix", "mail", start="earliest")
+    await world.test.settle()
+    replayed = await bus.receive("mail", 1, wait=1, takes_replays=True)
+    await bus.settle(nacks=[Nack(each.token, "bad") for each in replayed])
+    await bus.create_group("held", DEFINITION)
+    await bus.pause_group("held")
+    await world.test.advance(70)
+
+
+async def questions_of(world):
+    """Follow the links of all pages, and return an address for each kind of question."""
+    waiting, seen, found = ["/", SEEK], set(), {}
+    while waiting:
+        address = urlsplit(waiting.pop(0))
+        kind = (address.path, *sorted(name for name, _ in parse_qsl(address.query)))
+        if kind in seen or address.path.endswith(("/search", "/tail")):
+            continue
+        seen.add(kind)
+        page = (await world.http.get(address.geturl())).text
+        waiting += map(html.unescape, re.findall(r'<a [^>]*href="(/[^"#]*)', page))
+        if 'method="post"' in page:
+            found[re.sub(r"/groups/\w+", "/groups/any", address.path), *kind[1:]] = address.geturl()
+    return list(found.values())
+
+
+async def open_form(world, address):
+    """Return where a question's form is sent, and its fields."""
+    page = (await world.http.get(address)).text
+    action = re.search(r'<form [^>]*method="post"(?: action="([^"]*))?', page)[1]
+    return html.unescape(action or address), hidden_fields(page)
+
+
+async def test_every_form_that_is_sent_twice_acts_once_and_shows_its_first_result():
+    async with console() as world:
+        await make_trouble(world)
+        questions = await questions_of(world)
+        untried = [
+            route
+            for route in iter_route_contexts(world.app.routes)
+            if "POST" in (getattr(route, "methods", None) or ())
+            and not re.search("^/v1/|^/sign-|/command$", route.path)
+        ]
+    assert len(untried) > 10
+    for address in questions:
+        async with console() as world:
+            await make_trouble(world)
+            action, form = await open_form(world, address)
+            form = TYPED | {"name": "again", "from": "earliest"} | form
+            if action.endswith("/replay"):
+                await world.bus.cancel_replay("fix")
+            first = await world.http.post(action, data=form)
+            assert first.status_code == 303 or "event: end" in first.text, (address, words(first.text))
+            world.calls.clear()
+            second = await world.http.post(action, data=form)
+            assert (world.calls, second.status_code) == ([], first.status_code), address
+            assert second.headers.get("location", "").startswith(first.headers.get("location", "")), address
+            assert first.text.endswith(second.text), address
+        untried = [route for route in untried if not route.path_regex.match(urlsplit(action).path)]
+    assert not [route.path for route in untried], "let make_trouble give a page a reason to offer these forms"
+
+
+async def test_two_requests_at_once_act_once(shop):
+    for address, topic in ((PUBLISH, "orders"), (RUN, "jobs")):
+        action, form = await open_form(shop, address)
+        both = await asyncio.gather(*(shop.http.post(action, data=form | TYPED) for _ in range(2)))
+        await shop.test.settle()
+        assert ([each.status_code for each in both], len(shop.test.records(topic))) == ([303, 303], 1)
+
+
+async def test_an_edited_form_and_a_new_form_are_new_actions(shop):
+    _, form = await open_form(shop, PUBLISH)
+    for value in ("a", "b", "a"):
+        await shop.http.post(PUBLISH, data=form | TYPED | {"value": value})
+    await answer(shop.http, PUBLISH, TYPED | {"value": "a"})
+    assert [each.value for each in shop.test.records("orders")] == [b"a", b"b", b"a"]
+
+
+async def test_a_refused_form_may_be_sent_again(shop, monkeypatch):
+    async def refuse(*_, **__):
+        raise NoLeaderError("no leader")
+
+    for address, call in ((PUBLISH, "publish"), (RUN, "run_schedule")):
+        action, form = await open_form(shop, address)
+        with monkeypatch.context() as patch:
+            patch.setattr(shop.bus, call, refuse)
+            assert (await shop.http.post(action, data=form | TYPED)).status_code == 503
+        assert (await shop.http.post(action, data=form | TYPED)).status_code == 303
+
+
+@pytest.mark.parametrize("error", [OutcomeUnknownError, DeadlineExceededError])
+@pytest.mark.parametrize(
+    ("address", "call", "topic"), [(PUBLISH, "publish", "orders"), (RUN, "run_schedule", "jobs")]
+)
+async def test_after_a_lost_answer_a_form_acts_again_only_as_a_new_action(
+    shop, monkeypatch, error, address, call, topic
+):
+    real = getattr(shop.bus, call)
+
+    async def lose_the_answer(*args, **options):
+        await real(*args, **options)
+        raise error("it may be stored or not")
+
+    action, form = await open_form(shop, address)
+    with monkeypatch.context() as patch:
+        patch.setattr(shop.bus, call, lose_the_answer)
+        lost = await shop.http.post(action, data=form | TYPED)
+    # The page of Publish shows its form again, and the others leave only a reload.
+    again = await shop.http.post(action, data=(hidden_fields(lost.text) or form) | TYPED)
+    await shop.test.settle()
+    assert ("was not carried out again" in again.text, len(shop.test.records(topic))) == (True, 1)
+    for _ in range(2):
+        await shop.http.post(action, data=hidden_fields(again.text))
+    await shop.test.settle()
+    first, second = shop.test.records(topic)
+    assert first.value == second.value
+
+
+async def test_a_console_does_not_act_on_a_form_from_before_its_restart(shop):
+    _, form = await open_form(shop, PUBLISH)
+    await shop.http.post(PUBLISH, data=form | TYPED)
+    async with browser(create_app(Settings(endpoints=[]), lambda token: shop.bus)) as restarted:
+        await restarted.get(PUBLISH)
+        for fields in (form | TYPED, TYPED):
+            assert "cannot tell whether" in (await restarted.post(PUBLISH, data=fields)).text
+    assert len(shop.test.records("orders")) == 1
+
+
+async def test_a_form_whose_result_is_forgotten_does_not_act_again(shop):
+    shop.app.state.sent_forms = SentForms(limit=2)
+    forms = [(await open_form(shop, PUBLISH))[1] | TYPED for _ in range(3)]
+    statuses = [(await shop.http.post(PUBLISH, data=form)).status_code for form in forms * 2]
+    assert (statuses, len(shop.test.records("orders"))) == ([303, 303, 303, 409, 303, 303], 3)
+
+
+async def replace_group(bus):
+    await bus.delete_group("billing")
+    await bus.create_group("billing", DEFINITION)
+
+
+async def replace_topic(bus):
+    await bus.delete_schedule("nightly")
+    await bus.delete_topic("jobs")
+    await bus.create_topic("jobs")
+
+
+async def replace_replay(bus):
+    await bus.cancel_replay("fix")
+    await bus.start_replay("fix", "billing", start="earliest")
+
+
+CHANGES = {
+    "a seek": (SEEK, lambda bus: bus.seek_group("billing", None, "latest")),
+    "a definition": (SEEK, lambda bus: bus.put_group("billing", replace(DEFINITION, where="key == 'a'"))),
+    "another group": ("/groups/billing/pause", replace_group),
+    "another topic": ("/topics/jobs/publish", replace_topic),
+    "another replay": ("/replays/fix/cancel", replace_replay),
+    "a schedule": (RUN, lambda bus: bus.set_schedule("nightly", "jobs", b"purge", every=86_400)),
+    "a delayed record": (
+        "/routing/timers/cancel?topic=orders&name=cart",
+        lambda bus: bus.publish_later("orders", b"other", delay=60, name="cart"),
+    ),
+}
+
+
+@pytest.mark.parametrize(("address", "change"), CHANGES.values(), ids=CHANGES)
+async def test_a_form_asks_again_after_a_change_of_its_object(shop, address, change):
+    await shop.bus.start_replay("fix", "billing", start="earliest")
+    action, form = await open_form(shop, address)
+    await shop.test.advance(1)
+    await change(shop.bus)
+    refused = await shop.http.post(action, data=form | TYPED)
+    assert (refused.status_code, "Nothing was done" in refused.text) == (409, True)
+    assert f'href="{html.escape(address)}">Show the question again' in refused.text
+    assert (await answer(shop.http, address, TYPED)).status_code == 303
+
+
+async def test_a_second_tab_does_not_seek_again_but_the_work_of_members_does_not_stop_a_seek(shop):
+    await shop.bus.publish_many("orders", [b"1", b"2"])
+    await shop.bus.settle([each.token for each in await shop.bus.receive("billing", 1, wait=0)])
+    (action, first), (_, second) = await open_form(shop, SEEK), await open_form(shop, SEEK)
+    async with shop.bus.join("billing") as member:
+        await (await anext(aiter(member))).ack()
+    assert [(await shop.http.post(action, data=form)).status_code for form in (first, second)] == [303, 409]
