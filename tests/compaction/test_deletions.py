@@ -241,6 +241,33 @@ async def test_a_deletion_stays_until_a_lagging_group_has_seen_it(bus, test, sou
     assert await compact_for_days(bus, test, 1) == []
 
 
+@pytest.mark.parametrize("end", ["reads", "is cancelled"])
+async def test_a_deletion_stays_until_a_named_replay_has_seen_it(bus, test, end):
+    async def receive():
+        found = await bus.receive("cache", 9, takes_replays=True, wait=0)
+        await bus.settle([each.token for each in found])
+        return [each.record.value for each in found]
+
+    await bus.put_group("cache", GroupDefinition(topics="users"))
+    await bus.publish("users", b"", key="ada")
+    assert await receive() + await receive() == [VALUE, b""]
+    await bus.start_replay("again", "cache", start="earliest")
+    (first,) = await bus.receive("cache", 1, takes_replays=True)
+    await bus.settle([first.token])
+    await bus.pause_replay("again")
+    await bus.publish("users", b"", key="bob")
+    await receive()
+    assert await compact_for_days(bus, test) == [(b"ada", b""), (b"bob", b"")]
+    titles = [it.title for it in (await check_up(bus, limit=9)).findings if it.kind == "held_deletions"]
+    assert titles == ["Replay again is paused, and holds back the deletions of users"]
+    if end == "reads":
+        await bus.resume_replay("again")
+        assert await receive() == [b""]
+    else:
+        await bus.cancel_replay("again")
+    assert await compact_for_days(bus, test, 1) == []
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_the_deletion_of_an_erase_waits_for_no_group(bus, test, monkeypatch, restarts):
     await bus.put_group("abandoned", GroupDefinition(topics="users"))
