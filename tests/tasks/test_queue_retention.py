@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 
 import holdfast
-from holdfast import GroupDefinition
+from holdfast import GroupDefinition, Nack
 from holdfast.errors import PermissionDeniedError
 from holdfast.integrations.task_queues import QueueOptions, TaskQueues
 from holdfast.operations.pauses import pause_warnings
@@ -47,6 +47,26 @@ def test_finished_tasks_go_after_14_days_and_waiting_ones_stay(world, caplog):
     test.include(run)
     test.advance("1h")
     assert tasks_in(test) == []
+
+
+def test_a_queue_with_another_dead_letter_topic_keeps_its_tasks(commands):
+    TaskQueues(QueueOptions(prefix="celery."), commands.bus).put("mail", "waits")
+    commands.bus.create_topic("failures")
+    commands("group update celery.mail --dead-letter failures")
+    commands.test.advance("15d")
+    assert tasks_in(commands.test) == ["waits"]
+
+
+def test_doctor_names_a_parked_task_that_keeps_the_finished_ones(commands):
+    bus, test = commands.bus, commands.test
+    queues = TaskQueues(QueueOptions(prefix="celery."), bus)
+    for task in ("parked", "finished"):
+        queues.put("mail", task, key=task.encode())
+    parked, finished = bus.receive("celery.mail", 2)
+    bus.settle([finished.token], nacks=[Nack(parked.token, kind="park")])
+    test.advance("15d")
+    assert tasks_in(test) == ["parked", "finished"]
+    assert "parked has been stuck in celery.mail" in commands("doctor", status=3).out
 
 
 def test_a_queue_whose_creator_may_not_create_its_group_keeps_its_tasks(world):
