@@ -152,14 +152,19 @@ async def test_status_does_not_take_an_older_point_for_the_newest(old):
         newest_restorable(old.target)
 
 
-@pytest.mark.parametrize("folder", ["log", "points"])
-async def test_a_restore_takes_an_older_point_only_if_told_to(old, folder, tmp_path, capsys):
+@pytest.mark.parametrize("harm", ["lost log", "damaged point", "lost point"])
+async def test_a_restore_takes_an_older_point_only_if_told_to(old, harm, tmp_path, capsys):
     restored(old.target, None)
     *_, before, newest = Catalog(old.target).points
-    if folder == "log":
+    if harm == "lost log":
         del old.target.files[newest.log[-1].name]
-    else:
+    elif harm == "damaged point":
         old.target.files[point_name(newest.index)] = b"damaged"
+    else:
+        del old.target.files[point_name(newest.index)]
+        assert checking.verify(old.target).problems == (f"{point_name(newest.index)} is missing",)
+        with pytest.raises(StorageError, match=point_name(newest.index)):
+            newest_restorable(old.target)
     with pytest.raises(StorageError, match=f"index={before.index}"):
         restored(old.target, None)
     for name, content in old.target.files.items():
