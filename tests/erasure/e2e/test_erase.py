@@ -53,8 +53,8 @@ async def test_records_delayed_records_and_dead_letters_are_erased():
         await bus.set_schedule("tick", "ticks", b"v", key=KEY, every=3600)
         await bus.settle()
         places = {(each.partition, each.offset) for each in bus.records("orders") if each.key != KEY.encode()}
-        seen = []
-        done = await bus.erase("orders", KEY, keep_in="*", on_progress=lambda *pair: seen.append(pair))
+        seen, kept = [], ["copies", "archive"]
+        done = await bus.erase("orders", KEY, keep_in=kept, on_progress=lambda *pair: seen.append(pair))
         assert done == holdfast.Erased(4, 1, ("archive", "copies"), ("orders", "orders.dead"))
         assert seen[-1] == (10, 10)
         assert {(each.partition, each.offset) for each in bus.records("orders")} == places
