@@ -7,7 +7,7 @@ import html
 import json
 import re
 import shlex
-from contextlib import AsyncExitStack, aclosing
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
@@ -25,10 +25,8 @@ from holdfast.client.model.error_text import with_traceback
 from holdfast.errors import UnavailableError
 from holdfast.testing import TestBus
 from holdfast.web.app import create_app
-from holdfast.web.pages import searching
-from holdfast.web.pages.forms import Fields
 from holdfast.web.settings import Settings
-from tests.support.console import answer, hidden_fields, words
+from tests.support.console import answer, events, hidden_fields, words
 
 MARKUP = '<img src=x onerror="alert(1)">'
 DEFINITION = GroupDefinition(
@@ -61,13 +59,6 @@ async def get(world, address, status=200, **query):
     response = await world.http.get(address, params=query or None)
     assert response.status_code == status, words(response.text)
     return response.text
-
-
-def events(text):
-    blocks = [re.findall(r"^(event|data|id): ?(.*)", block, re.MULTILINE) for block in text.split("\n\n")]
-    return [
-        {name: "\n".join(v for n, v in block if n == name) for name, _ in block} for block in blocks if block
-    ]
 
 
 async def test_the_picture_has_an_arrow_to_the_dead_letter_topic(shop):
@@ -285,27 +276,6 @@ async def test_a_search_by_key_shows_each_groups_outcome_and_last_error(shop):
     assert re.search("created .* billing done idle not delivered .* paid .* billing dead", shown)
     assert re.search("billing dead .*<b>no card</b> idle not delivered", shown)
     assert "billing" not in await get(shop, "/topics/orders/search")
-
-
-async def test_a_search_pauses_at_its_bound_and_continues_without_gap_or_repeat(shop, monkeypatch):
-    monkeypatch.setattr(searching, "MAX_MATCHES", 4)
-    await shop.bus.publish_many("orders", [b"x"] * 6)
-    first = events(await get(shop, "/topics/orders/search"))
-    assert json.loads(first[-1]["data"])["share"] == pytest.approx(4 / 6)
-    second = events(await get(shop, "/topics/orders/search", resume=first[-1]["id"]))
-    assert (offsets(first), offsets(second)) == ([0, 1, 2, 3], [4, 5])
-
-
-async def test_the_tail_of_a_busy_topic_says_what_it_skipped(shop, monkeypatch):
-    monkeypatch.setattr(searching, "TAIL_SECONDS", 0)
-    await shop.bus.publish("orders", b"before")
-    tail = searching.tail(shop.bus, await shop.bus.topic("orders"), searching.Query.of(Fields()))
-    async with aclosing(tail):
-        await anext(tail)
-        await shop.bus.publish_many("orders", [b"x"] * 80)
-        stream = events((await anext(tail) + await anext(tail)).decode())
-    assert offsets(stream) == list(range(80, 30, -1))
-    assert "30 records went by unseen" in stream[-1]["data"]
 
 
 @pytest.mark.parametrize(

@@ -94,7 +94,7 @@ async def test_a_slow_search_goes_on_while_it_advances_and_shows_how_far_it_is(b
 
     monkeypatch.setattr(loop, "time", lambda: now() + waited[0])
     monkeypatch.setattr(bus, "replay_batches", slow)
-    events = [each async for each in searching.timeline(bus, "absent", "earliest", "earliest")]
+    events = [each async for each in searching.timeline(bus, "absent", "earliest")]
     assert waited[0] > 3 * timeline.STALL_SECONDS
     assert b"0 records in 3 topics that you may read." in events[-1]
     assert b"Searched 35 of 35 records." in events[-2]

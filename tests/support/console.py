@@ -67,6 +67,14 @@ def shown_page(advice, address, **query):
     return advice.test._on_loop(get)
 
 
+def events(text):
+    """Return the fields of each server-sent event in a text."""
+    blocks = [re.findall(r"^(event|data|id): ?(.*)", block, re.MULTILINE) for block in text.split("\n\n")]
+    return [
+        {name: "\n".join(v for n, v in block if n == name) for name, _ in block} for block in blocks if block
+    ]
+
+
 def hidden_fields(page):
     found = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', page)
     return {name: html.unescape(value) for name, value in found}

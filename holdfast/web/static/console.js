@@ -45,6 +45,29 @@ function followForm(holder) {
   if ([...typed].some((field) => field.value !== field.defaultValue)) update();
 }
 
+const isPadded = (field) => field.matches("input:not([type=hidden], [type=password])") && field.value !== field.value.trim();
+
+/** Say which fields of a form have a space at their edge, because it is invisible and a key may have one. */
+function pointOutSpaces(form) {
+  form.querySelectorAll(".padded").forEach((note) => note.remove());
+  for (const field of [...form.elements].filter(isPadded)) {
+    const note = Object.assign(document.createElement("span"), { className: "padded warn", role: "alert" });
+    note.textContent = "This begins or ends with a space.";
+    field.after(note);
+  }
+}
+
+// Spaces around a pasted text were copied by accident. This listener runs before those of the forms.
+document.addEventListener(
+  "input",
+  ({ target, inputType }) => {
+    if (/^insertFrom(Paste|Drop)/.test(inputType) && isPadded(target)) target.value = target.value.trim();
+    if (!isPadded(target) && target.nextElementSibling?.matches(".padded")) target.nextElementSibling.remove();
+  },
+  { capture: true },
+);
+document.addEventListener("submit", ({ target }) => pointOutSpaces(target));
+
 document.addEventListener("click", ({ target }) => {
   const button = target.closest("button");
   if (button?.matches("[data-copy]")) copy(button);
@@ -67,6 +90,7 @@ if (address.searchParams.has("done")) {
   history.replaceState(null, "", address);
 }
 
+document.querySelectorAll("form").forEach(pointOutSpaces);
 document.querySelectorAll("[data-follows]").forEach(followForm);
 document.querySelectorAll("form[data-stream]").forEach(streamForm);
 document.querySelectorAll("[data-load]").forEach(load);

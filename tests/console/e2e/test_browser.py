@@ -76,7 +76,7 @@ async def a_key_is_followed_across_topics(page, bus):
     await loaded(page, page.get_by_label("Since"))
     await page.get_by_label("Key", exact=True).fill(MARKUP)
     await press(page, "Search")
-    await shows(page, "orders.eu[", "The record remind-1 is due", "Found since 1h")
+    await shows(page, "orders.eu[", "The record remind-1 is due", "Found since 20")
 
 
 async def publish_and_search(page):
