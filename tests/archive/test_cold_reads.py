@@ -245,7 +245,7 @@ async def test_mixed_readers_finish_within_a_cache_that_is_too_small_kafka_19763
     cache.max_bytes, later = 0, [place for place in places if place[1] >= 2]
     await define(system, start=start, time_basis="record", **kind)
     await bus.create_topic("copy", partitions=1)
-    await bus.set_route("r", "cold", to="copy", start=start)
+    await bus.set_route("r", "cold", to="copy", start=start, time_basis="record")
     with logged(name="holdfast.rpc.runtime.chunk_cache") as warnings:
         async with bus.join("g") as member:
             group, plain, merged, _ = await asyncio.gather(

@@ -8,7 +8,8 @@ import pytest
 
 import holdfast
 from holdfast import GroupDefinition, ParkRecord
-from holdfast.errors import FailedPreconditionError, UnknownGroupError
+from holdfast.errors import ConfigurationError, FailedPreconditionError, UnknownGroupError
+from holdfast.storage import deleted_groups
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings
 from tests.apply.kit import apply
@@ -71,7 +72,7 @@ async def by_apply(client, test, start):
     await apply(client, '[groups.new]\ntopics = ["orders"]\n' + (f'start = "{start}"' if start else ""))
 
 
-WAYS = [by_handler, by_subscribe, by_join, by_receive, by_create, by_put, by_apply]
+WAYS = [by_handler, by_subscribe, by_join, by_receive, by_create, by_put]
 
 
 @pytest.mark.usefixtures("_billed")
@@ -84,7 +85,7 @@ async def test_a_group_without_a_start_is_not_created(client, test, create):
 
 
 @pytest.mark.usefixtures("_billed")
-@pytest.mark.parametrize("create", WAYS)
+@pytest.mark.parametrize("create", [*WAYS, by_apply])
 async def test_a_chosen_start_creates_the_group_which_then_needs_none(client, test, create):
     await create(client, test, "earliest")
     assert (await client.group("new")).definition.start == "earliest"
@@ -176,3 +177,120 @@ def test_commands_are_refused_and_the_recipe_renames_the_group(commands, tmp_pat
     test.include(handler("new", seen))
     test.settle()
     assert seen == [1, 2]
+
+
+def test_apply_refuses_before_it_changes_anything(commands, tmp_path):
+    bus, test = commands.bus, commands.test
+    bus.create_topic("orders")
+    bus.publish("orders", 1)
+    test.include(handler("billing", []))
+    test.advance("2h")
+    (file := tmp_path / "bus.toml").write_text('[topics.more]\n[groups.new]\ntopics = ["orders"]\n')
+    for option in ("--check", "--yes"):
+        assert REFUSAL in commands(f"apply {file} {option}", status=2).err
+    assert "more" not in [topic.name for topic in bus.topics()]
+
+
+async def finish_and_delete(client, test, *names, after="2h"):
+    running = [test.include(handler(name, [], start="earliest")) for name in names]
+    await test.advance(after)
+    for each in running:
+        test.stop(each)
+    await test.advance("1m")
+    for name in names:
+        await client.delete_group(name)
+
+
+@pytest.mark.parametrize("create", [*WAYS, by_apply])
+async def test_the_refusal_outlasts_the_old_group(client, test, create):
+    await fill(client)
+    await finish_and_delete(client, test, "billing")
+    await test.advance("3d")
+    with pytest.raises((FailedPreconditionError, ConfigurationError), match="'billing' finished before its"):
+        await create(client, test, None)
+
+
+def test_the_recipe_renames_a_group_that_is_already_deleted(commands):
+    bus, test, seen = commands.bus, commands.test, []
+    bus.create_topic("orders")
+    bus.publish("orders", 1)
+    old = test.include(handler("billing", seen))
+    test.advance("2h")
+    test.stop(old)
+    bus.publish("orders", 2)
+    test.advance("1m")
+    commands("group delete billing --yes")
+    refused = commands("group create new --topic orders", status=1)
+    listed = commands(printed_commands(refused, "changes")[0])
+    commands(printed_commands(listed, "group create")[0].replace("billing", "new"))
+    test.include(handler("new", seen))
+    test.settle()
+    assert seen == [1, 2]
+
+
+async def test_groups_that_are_deleted_together_run_again_under_their_names(client, test):
+    seen = []
+    await fill(client)
+    await finish_and_delete(client, test, "billing", "mail")
+    for name in ("billing", "mail"):
+        test.include(handler(name, seen))
+        await test.settle()
+    assert seen == [1, 2, 3] * 2
+
+
+async def test_a_return_to_a_former_name_is_a_renaming(client, test):
+    await fill(client)
+    await finish_and_delete(client, test, "first")
+    await finish_and_delete(client, test, "second")
+    with pytest.raises(FailedPreconditionError, match="'second' finished before"):
+        await client.create_group("first", ORDERS)
+
+
+async def test_a_temporary_group_is_not_remembered(client, test):
+    await fill(client)
+    await test.advance("1d")
+    await finish_and_delete(client, test, "peek", after="5m")
+    await test.advance("1d")
+    await client.create_group("new", ORDERS)
+
+
+async def test_a_deleted_group_counts_only_while_its_records_are_stored(client, test):
+    await client.create_topic("orders", partitions=1, retention="1d")
+    await client.publish("orders", 1)
+    await finish_and_delete(client, test, "billing")
+    await test.advance("20h")
+    await client.publish("orders", 2)
+    await test.advance("6h")
+    await client.create_group("new", ORDERS)
+
+
+async def test_a_topic_remembers_only_its_last_groups(client, test, monkeypatch):
+    monkeypatch.setattr(deleted_groups, "MAX_PER_TOPIC", 2)
+    await fill(client)
+    await finish_and_delete(client, test, "a", "b", "c")
+    with pytest.raises(FailedPreconditionError, match="finished before"):
+        await client.create_group("a", ORDERS)
+    await client.create_group("b", ORDERS)
+
+
+async def test_a_group_counts_once_its_deploy_is_over(client, test):
+    await fill(client)
+    await test.advance("1d")
+    test.include(handler("billing", []))
+    await test.advance("16m")
+    with pytest.raises(FailedPreconditionError, match=REFUSAL):
+        await client.create_group("new", ORDERS)
+
+
+async def test_a_group_that_was_just_created_at_a_position_counts(client, test):
+    await fill(client)
+    old = test.include(handler("first", []))
+    await test.advance("2h")
+    test.stop(old)
+    await test.advance("1m")
+    position = await client.group_position("first")
+    await client.delete_group("first")
+    await client.create_group("billing", GroupDefinition(topics="orders", start=position))
+    for name in ("first", "third"):
+        with pytest.raises(FailedPreconditionError, match=REFUSAL):
+            await client.create_group(name, ORDERS)

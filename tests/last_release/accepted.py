@@ -54,10 +54,15 @@ ACCEPTED |= {
     )
     for variant, message in (
         ("True-seek", "retention has already removed"),
+        ("True-new route", "retention has already removed"),
+        ("True-moved route", "retention has already removed"),
         ("True-new group", "Timeout"),
         ("False-new group", "Timeout"),
     )
 }
+ACCEPTED["tests/replay/test_windows.py::test_a_window_tests_each_time_and_a_position_only_the_first"] = (
+    Accepted("correction", "such a time is an append time by default", "imported history")
+)
 ACCEPTED |= {
     f"tests/routes/test_repartition_outcomes.py::{test}": Accepted(
         "correction", "as at any matching record that it cannot copy", "has not copied 2 records"

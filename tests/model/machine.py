@@ -365,7 +365,9 @@ class Shop(RuleBasedStateMachine):
     @step(name=one_of("gather", "replicate"), window=windows)
     async def seek_route(self, name, window=EVERYTHING):
         if route := self.model.routes.get(name):
-            await self._seek(route, route.sources, window, partial(self.bus.seek_route, name))
+            await self._seek(
+                route, route.sources, window, partial(self.bus.seek_route, name, time_basis="record")
+            )
 
     @step(
         name=one_of("gather", "gather", "replicate"),

@@ -73,7 +73,7 @@ async def test_a_group_seeks_and_starts_in_either_basis(client, moment, caplog, 
     assert await floors(client, "new") == {"scans": scans, "ahead": ahead}
 
 
-@pytest.mark.parametrize(("basis", "copies"), [("record", 1), ("append", 4)])
+@pytest.mark.parametrize(("basis", "copies"), [("record", 1), ("append", 4), (None, 4)])
 async def test_a_route_seeks_and_starts_in_either_basis(client, moment, caplog, basis, copies):
     await client.seek_route("r", moment, time_basis=basis)
     assert (await client.wait_for_route("r")).routed == copies
@@ -105,19 +105,23 @@ async def test_handlers_start_at_an_append_time(client, test, moment):
 
 async def test_the_commands_count_and_warn_as_the_seek_does(client, moment, run):
     to = f"--to {moment.isoformat()}"
-    for command in ("group seek g --topic scans --dry-run --time-basis record", "route seek r --yes"):
+    for command in (
+        "group seek g --topic scans --dry-run --time-basis record",
+        "route seek r --yes --time-basis record",
+    ):
         assert LATE in await run(f"{command} {to}")
     said = await run(f"group seek g {to} --yes")
     assert "repeats up to 5 settled records" in said
     assert "event time" not in said
     assert await floors(client) == {"scans": 2, "ahead": 2}
-    assert "up to 4 records" in await run(f"route seek r {to} --time-basis append --yes")
-    await run(f"route set new -t scans --to ahead --start {moment.isoformat()} --time-basis append")
+    assert "up to 4 records" in await run(f"route seek r {to} --yes")
+    await run(f"route set new -t scans --to ahead --start {moment.isoformat()}")
     assert (await client.wait_for_route("new")).routed == 4
 
 
-async def test_the_set_up_file_takes_the_basis(client, moment):
-    start = f'topics = ["scans"]\nstart = "{moment.isoformat()}"\ntime_basis = "append"\n'
+@pytest.mark.parametrize("basis", ['time_basis = "append"\n', ""])
+async def test_the_set_up_file_takes_the_basis(client, moment, basis):
+    start = f'topics = ["scans"]\nstart = "{moment.isoformat()}"\n{basis}'
     text = f'[groups.new]\n{start}[routes.new]\nto = "ahead"\n{start}'
     await apply(client, text)
     assert await floors(client, "new") == {"scans": 2}
@@ -197,8 +201,12 @@ async def test_a_time_within_imported_history_needs_a_basis(client, test, run):
     await client.seek_group("g", to="latest")
     within = now - 2 * HOUR
     definition = GroupDefinition(topics="history", start=within)
+    await client.create_topic("copies")
+    await client.set_route("copy", "history", to="copies")
     for refused in (
         lambda: client.seek_group("g", to=within),
+        lambda: client.seek_route("copy", within),
+        lambda: client.set_route("new", "history", to="copies", start=within),
         lambda: client.create_group("new", definition),
         lambda: client.receive("new", definition=definition),
         lambda: first_offset_of(client.subscribe("history", "new", start=within)),

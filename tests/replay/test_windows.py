@@ -127,8 +127,10 @@ READERS = {
     "replay": lambda client, start: read(client, start=start),
     "merged": lambda client, start: read(client, ["orders"], start=start),
     "seek": lambda client, start: client.seek_group("billing", "orders", start, time_basis="record"),
-    "new route": lambda client, start: client.set_route("new", "orders", to="copies", start=start),
-    "moved route": lambda client, start: client.seek_route("old", start),
+    "new route": lambda client, start: client.set_route(
+        "new", "orders", to="copies", start=start, time_basis="record"
+    ),
+    "moved route": lambda client, start: client.seek_route("old", start, time_basis="record"),
     "new group": join_at,
 }
 
@@ -164,7 +166,7 @@ async def test_a_window_tests_each_time_and_a_position_only_the_first():
         await bus.settle()
         window = {"start": zero + 10 * DAY, "end": zero + 20 * DAY}
         await client.start_replay("fix", "billing", **window)
-        await client.set_route("r", "orders", to="copies", start=window["start"])
+        await client.set_route("r", "orders", to="copies", start=window["start"], time_basis="record")
         await bus.advance(1)
         assert await read(client, **window) == await read(client, ["orders"], **window) == [10, 11]
         assert replayed == [1, 4]

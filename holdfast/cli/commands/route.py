@@ -79,7 +79,7 @@ def set_route(
             help="Where a new route starts: earliest, latest, a cut, a printed position, a time, an offset.",
         ),
     ] = "latest",
-    time_basis: TimeBasis = "record",
+    time_basis: TimeBasis = None,
     dead_letter: Annotated[
         str | None,
         typer.Option(
@@ -187,7 +187,7 @@ def seek(
             "--partition", min=0, metavar="N", help="Move only this partition, to an offset. May be repeated."
         ),
     ] = None,
-    time_basis: TimeBasis = "record",
+    time_basis: TimeBasis = None,
     yes: Yes = False,
 ) -> None:
     """Move a route's position.

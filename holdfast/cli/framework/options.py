@@ -54,14 +54,6 @@ Attempts = Annotated[
     ),
 ]
 TimeBasis = Annotated[
-    Literal["record", "append"],
-    typer.Option(
-        "--time-basis",
-        case_sensitive=False,
-        help="Whether a time is an event time (record) or an append time (append).",
-    ),
-]
-GroupTimeBasis = Annotated[
     Literal["record", "append"] | None,
     typer.Option(
         "--time-basis",

@@ -167,7 +167,7 @@ async def test_waiting_records_of_many_partitions(bus):
 async def test_copies_and_removals_in_many_partitions(bus):
     await fill_partitions(bus)
     await bus.create_topic("copies", partitions=MANY)
-    await bus.set_route("r", "wide", to="copies", start=MIDDLE)
+    await bus.set_route("r", "wide", to="copies", start=MIDDLE, time_basis="record")
     await bus.wait_for_route("r")
     assert (await bus.repair_route("r", MIDDLE)).present == MANY
     assert (await bus.withdraw("wide", start=MIDDLE, end="latest", dry_run=True)).records

@@ -45,7 +45,7 @@ async def test_a_route_begins_at_a_time_or_an_offset(endpoint):
             ("offset", 2, [b"3"]),
             ("latest", "latest", []),
         ):
-            await bus.set_route(f"rs-{name}", "rs", to=f"rs.{name}", start=start)
+            await bus.set_route(f"rs-{name}", "rs", to=f"rs.{name}", start=start, time_basis="record")
             await bus.wait_for_route(f"rs-{name}")
             assert await values(bus, f"rs.{name}") == wanted
         with pytest.raises(InvalidArgumentError, match="single source"):
