@@ -134,7 +134,7 @@ async def test_a_single_call_that_rejects_rolls_back_and_its_redrive_runs(site, 
 
 
 @pytest.mark.parametrize("driver", ["psycopg_async"])
-async def test_a_refused_send_rolls_back_the_work_of_its_record(site):
+async def test_a_refused_send_rolls_back_the_work_of_its_batch(site):
     def work(db, records, _):
         book(db, records)
         for record in records:
@@ -145,8 +145,8 @@ async def test_a_refused_send_rolls_back_the_work_of_its_record(site):
         test.create_topic("out")
         await publish(site, test)
         await test.advance(20)
-        assert names(test.records("dead")) == "c"
-    assert site.rows() == ["a1", "b1", "d1"]
+        assert (names(test.records("dead")), names(test.records("out"))) == ("abcd", "abd")
+    assert (site.rows(), site.marks()) == ([], [])
 
 
 @on_postgres

@@ -194,5 +194,48 @@ def test_a_batch_in_a_thread_keeps_the_acks_before_its_fault(fault):
         test.create_topic("pages", 1)
         bus.publish_many("documents", [GOOD, GOOD, BAD, GOOD])
         test.advance(60)
-        assert [letter.origin_offset for letter in test.dead_letters("dead")] == [2]
+        dead = [letter.origin_offset for letter in test.dead_letters("dead")]
+        assert dead == ([2, 3] if fault == "refusal" else [2])
+        assert fault == "error" or seen == [0, 1, 2, 3]
         assert (seen[:3], seen.count(0), seen.count(1)) == ([0, 1, 2], 1, 1)
+
+
+@pytest.mark.parametrize("semantics", ["at_least_once", "exactly_once"])
+@pytest.mark.parametrize("ordering", ["partition", "key", "none"])
+async def test_a_refused_send_rejects_its_whole_batch_without_a_repeat(
+    test, client, pages, ordering, semantics
+):
+    seen = []
+    await client.publish_many("documents", [GOOD, GOOD, BAD, *[GOOD] * 5], list("abcdefgh"))
+
+    options = {"ordering": ordering, "semantics": semantics, "batch": 4, "max_wait": 1}
+
+    @test.subscriber("documents", group="g", dead_letter="dead", **options)
+    async def split(batch: list[dict], records: list[Record]) -> None:
+        seen.append([record.offset for record in records])
+        for page in batch:
+            client.send("pages", page)
+
+    await test.advance(60)
+    assert (seen, len(test.records("pages"))) == ([[0, 1, 2, 3], [4, 5, 6, 7]], 7)
+    letters = test.dead_letters("dead")
+    assert [letter.origin_offset for letter in letters] == [0, 1, 2, 3]
+    assert all("a send to topic pages was refused" in str(letter.errors) for letter in letters)
+    await client.seek_group("g", to="earliest")
+    await test.advance(60)
+    assert seen[2:] == seen[:2]
+
+
+async def test_a_refused_send_parks_a_batch_at_its_first_open_record(test, client, pages):
+    seen = []
+    await client.publish_many("documents", [GOOD, BAD, GOOD, GOOD])
+
+    @test.subscriber("documents", group="g", batch=4, max_wait=1)
+    async def split(batch: list[dict], records: list[Record]) -> None:
+        for page, record in zip(batch, records, strict=True):
+            seen.append(record.offset)
+            client.send("pages", page)
+            record.ack()
+
+    await test.advance(60)
+    assert (seen, [each.offset for each in await client.retries("g")]) == ([0, 1, 2, 3], [1])
