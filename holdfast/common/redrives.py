@@ -33,6 +33,9 @@ if TYPE_CHECKING:
 #: If an uncompressed batch does not contain these bytes, it holds no redriven copy.
 MARK = REDRIVE.encode()
 
+#: One replay looks for at most this many offsets, such as those of the originals of a batch's copies.
+MAX_WANTED = 10_000
+
 
 def is_for(
     reader: str | None, topic: str, headers: Headers, *, rereads: bool = False, compacted: bool = False

@@ -6,9 +6,11 @@ import pytest
 
 from holdfast import Client, GroupDefinition, Nack
 from holdfast.client.consuming import originals
-from holdfast.errors import NoLeaderError
+from holdfast.client.consuming.replay import Replay
+from holdfast.errors import InvalidArgumentError, NoLeaderError
 from holdfast.integrations.arrow import scan
 from holdfast.rpc.services.consume.replay import ReplayService
+from holdfast.rpc.services.consume.wanted_offsets import WantedOffsets
 
 
 @pytest.fixture
@@ -75,6 +77,33 @@ def test_only_a_batch_with_copies_costs_a_further_read(shop, monkeypatch):
     assert (read(shop), calls) == ("1234", [])
     shop.bus.redrive_dead_letters("dead")
     assert (read(shop), calls) == ("1234", [[1, 2]])
+
+
+def test_one_call_finds_the_scattered_originals_of_a_batch_and_skips_the_records_between(shop, monkeypatch):
+    bus, sent, take = shop.bus, [], Replay._take
+    bus.create_topic("long", partitions=1)
+    bus.create_group("h", GroupDefinition(topics="long", dead_letter="other", ordering="none"))
+    for _ in range(20):
+        bus.publish_many("long", ["x"] * 200)
+        failed, *others = (each.token for each in bus.receive("h", 200))
+        bus.settle(others, nacks=[Nack(failed, kind="reject")])
+    bus.redrive_dead_letters("other")
+    assert len(read(shop, "long", start=4000, skip_redriven=False)) == 20
+
+    def noting(replay, response):
+        for batch in take(replay, response):
+            sent.append((replay, len(batch)))
+            yield batch
+
+    monkeypatch.setattr(Replay, "_take", noting)
+    assert read(shop, "long", start=4000) == ""
+    assert (len({replay for replay, _ in sent}), sum(count for _, count in sent)) == (2, 40)
+    assert printed(shop, "export long") == "x" * 4000
+
+
+def test_a_replay_looks_for_a_bounded_number_of_offsets():
+    with pytest.raises(InvalidArgumentError, match="at most 10,000 offsets"):
+        WantedOffsets(range(10_001))
 
 
 async def without_leader(_, timeout, *, needed):
