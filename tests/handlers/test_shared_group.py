@@ -9,9 +9,11 @@ from typer.testing import CliRunner
 import holdfast
 from holdfast import GroupDefinition, Retry, subscriber
 from holdfast.cli.app import app
+from holdfast.client.handlers.groups.group_setup import GroupSetup
 from holdfast.client.transport.connection import Connection
 from holdfast.errors import FailedPreconditionError, GroupConflictError, PermissionDeniedError
 from holdfast.operations.checkup import check_up
+from holdfast.testing import TestBus
 from holdfast.v1.methods import Groups
 from tests.apply.kit import apply, empty_cluster
 from tests.support.sim_stage import play
@@ -292,3 +294,24 @@ def test_a_worker_is_not_ready_while_a_handler_has_lost_all_its_topics(cause):
         await running
 
     play(story)
+
+
+def test_a_second_test_bus_does_not_meet_the_lock_of_the_first(monkeypatch):
+    bus, seen, setups, define = holdfast.connect_sync(lazy=True), [], [], GroupSetup._define
+
+    async def contended(setup, *given):
+        setups.append(setup)  # A traceback or a late collection keeps it alive in the same way.
+        for _ in range(20):
+            await asyncio.sleep(0)
+        return await define(setup, *given)
+
+    monkeypatch.setattr(GroupSetup, "_define", contended)
+    for topic in TOPICS[:3]:
+        bus.include(handler(topic, seen))
+    for _ in range(2):
+        with TestBus(bus) as test:
+            for topic in TOPICS[:3]:
+                test.create_topic(topic)
+            test.publish(TOPICS[2], "a")
+            test.advance(5)
+    assert seen == ["a", "a"]
