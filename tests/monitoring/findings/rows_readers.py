@@ -383,6 +383,15 @@ async def a_replay_without_workers(scene):
     await scene.run("holdfast group replay cancel fix --yes")
 
 
+@row("replay_blocked")
+async def a_replay_behind_a_failing_record(scene):
+    bus = await replay(scene)
+    records = await eventually(lambda: bus.receive("billing", wait=1, takes_replays=True))
+    await bus.settle(nacks=[Nack(each.token, "no such customer", "park") for each in records])
+    assert "no such customer" in (yield).advice
+    await scene.run("holdfast group discard billing orders[0]@0 --replay fix --yes")
+
+
 @row("replay_missed", "ReplayMissed")
 async def a_replay_that_retention_overtakes(scene):
     bus = await replay(scene)

@@ -1,0 +1,149 @@
+"""A page shows trouble as trouble, and says "none" only after it has looked."""
+
+import html
+import re
+from dataclasses import replace
+
+import httpx
+import pytest
+
+from holdfast import Nack, Record, Retry
+from holdfast.operations.checkup import check_up
+from holdfast.web.app import create_app
+from holdfast.web.settings import Settings
+from tests.support.console import answer, shown_page, words
+
+
+@pytest.fixture
+def shop(advice):
+    advice.topics("jobs", partitions=1)
+    advice.run("group create g -t jobs --ordering key")
+    return advice
+
+
+def send_form(shop, address, **fields):
+    async def send():
+        app = create_app(Settings(endpoints=[]), lambda token: shop.bus._client)
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://localhost") as http:
+            return (await answer(http, address, fields)).status_code
+
+    return shop.test._on_loop(send)
+
+
+def kinds(shop):
+    checkup = shop.test._on_loop(lambda: check_up(shop.bus._client, limit=50))
+    return [each.kind for each in checkup.findings]
+
+
+@pytest.mark.parametrize("address", ["/", "/groups", "/groups/g/move", "/topics/jobs", "/outage"])
+def test_a_page_that_loads_without_a_leader_says_so(shop, monkeypatch, address):
+    assert "no leader" not in shown_page(shop, address)
+    client, info, health = shop.bus._client, shop.bus.status(), shop.bus.cluster_health()
+
+    def lose_leader(name, value):
+        async def call(**_):
+            return replace(value, leader_id=None)
+
+        monkeypatch.setattr(client, name, call)
+
+    lose_leader("status", info)
+    assert "no leader" not in shown_page(shop, address), "only the broker that was asked is cut off"
+    lose_leader("cluster_health", health)
+    assert "The cluster has no leader, and" in shown_page(shop, address)
+
+
+@pytest.fixture
+def replayed(shop):
+    """Let the replay `fix` fail on the first of three records, until `broken` is cleared."""
+    shop.broken, shop.handled = {0}, []
+
+    @shop.bus.subscriber("jobs", group="h", ordering="key", on_replay="run", retry=Retry(initial=3600))
+    async def handle(job: dict, record: Record):
+        if record.replay and job["n"] in shop.broken:
+            raise ValueError("no such customer")
+        shop.handled += [job["n"]] if record.replay else []
+
+    shop.publish("jobs", 3)
+    shop.received("g")
+    shop.wait(1)
+    shop.bus.start_replay("fix", "h", start="earliest", where="json.n < 9", rate=50)
+    shop.wait(5)
+    return shop
+
+
+def test_a_blocked_replay_is_trouble_until_its_record_is_retried(replayed):
+    assert kinds(replayed) == []
+    replayed.wait(60)
+    assert kinds(replayed) == ["replay_blocked"]
+    assert "Replay fix of group h has been held up by jobs[0]@0" in words(shown_page(replayed, "/"))
+    page = shown_page(replayed, "/groups/h")
+    assert "Nothing is stuck" not in page
+    assert not re.search('class="[^"]*good', page)
+    assert "ValueError: no such customer" in page
+
+    replayed.broken.clear()
+    (address,) = re.findall(r'href="([^"]*)">Retry now', page)
+    send_form(replayed, html.unescape(address))
+    replayed.wait(5)
+    assert sorted(replayed.handled) == [0, 1, 2]
+    assert kinds(replayed) == []
+
+
+@pytest.mark.parametrize("pause", ["group pause h", "group replay pause fix"])
+def test_a_paused_replay_is_not_called_blocked(replayed, pause):
+    replayed.run(pause)
+    replayed.wait(60)
+    assert kinds(replayed) == []
+    assert "holds up" not in shown_page(replayed, "/groups/h")
+
+
+def test_the_card_of_a_replay_shows_its_arguments(replayed):
+    window = "Window from the earliest record to what the group had handled"
+    assert f"{window} Rate 50 a second Condition json.n < 9" in words(shown_page(replayed, "/groups/h"))
+
+
+@pytest.mark.parametrize(
+    ("where", "is_lasting"), [("json.total > 1", True), ("json.odd || json.total", False)]
+)
+def test_a_route_with_errors_is_never_green_and_one_without_a_copy_stays_trouble(shop, where, is_lasting):
+    shop.topics("copies")
+    shop.bus.set_route("copy", "jobs", to="copies", where=where, on_filter_error="skip")
+    assert "badge good" in shown_page(shop, "/routing")
+    shop.publish("jobs")
+    shop.received("g")
+    for seconds, fails in (5, True), (7200, is_lasting):
+        shop.wait(seconds)
+        page = shown_page(shop, "/routing")
+        assert "badge good" not in page
+        assert (">failing<" in page, "route troubled" in page, "route_fails" in kinds(shop)) == (fails,) * 3
+
+
+def test_the_picture_of_an_unknown_topic_does_not_deny_all_topics(shop):
+    text = words(shown_page(shop, "/routing", topic="nope"))
+    assert "There is no topic nope" in text
+    assert "No topics yet" not in text
+
+
+def test_the_overview_lists_a_failing_group_once_and_its_page_names_no_command_for_errors(shop):
+    @shop.bus.subscriber("jobs", group="h", ordering="key")
+    async def handle(_: dict):
+        raise ConnectionError("refused")
+
+    shop.publish("jobs", 30)
+    shop.received("g")
+    shop.wait(90)
+    assert kinds(shop) == ["outage", "stuck"]
+    text = words(shown_page(shop, "/"))
+    assert "1 thing to look at" in text
+    assert "has been stuck in h" in text
+    assert "To see the errors" in shop.run("group describe h").out
+    assert "To see the error" not in shown_page(shop, "/groups/h")
+
+
+@pytest.mark.parametrize(("kind", "count"), [("retry", 1), ("retry", 30), ("park", 1)])
+def test_a_stuck_group_without_workers_is_told_to_start_one(shop, kind, count):
+    shop.publish("jobs", count)
+    shop.bus.settle(nacks=[Nack(it.token, "bad", kind) for it in shop.bus.receive("g", count, wait=0)])
+    shop.wait(600)
+    assert "until you start a worker" in shown_page(shop, "/")
+    assert re.search("start one|Start a worker", shown_page(shop, "/groups/g"))
