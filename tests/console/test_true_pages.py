@@ -3,13 +3,16 @@
 import html
 import re
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import httpx
 import pytest
 
 from holdfast import Nack, Record, Retry
+from holdfast.errors import NoLeaderError
 from holdfast.operations.checkup import check_up
 from holdfast.web.app import create_app
+from holdfast.web.pages import timers
 from holdfast.web.settings import Settings
 from tests.support.console import answer, shown_page, words
 
@@ -147,3 +150,40 @@ def test_a_stuck_group_without_workers_is_told_to_start_one(shop, kind, count):
     shop.wait(600)
     assert "until you start a worker" in shown_page(shop, "/")
     assert re.search("start one|Start a worker", shown_page(shop, "/groups/g"))
+
+
+def test_a_schedule_shows_its_exact_interval_and_the_time_in_its_own_zone(shop):
+    shop.bus.set_schedule("often", "jobs", b"x", every="150m")
+    shop.bus.set_schedule("nightly", "jobs", b"x", cron="30 2 * * *", timezone="Asia/Tokyo")
+    page = shown_page(shop, "/routing/timers")
+    assert "every 150m" in page
+    assert "02:30:00 JST" in page
+    assert 'id="schedules" data-live' in page
+    beyond = words(shown_page(shop, "/routing/timers", skip=500))
+    assert "Show the first of 2 schedules" in beyond
+    assert "No schedules yet" not in beyond
+
+
+@pytest.mark.parametrize("query", [{"name": "cart-7"}, {"key": "ada"}])
+def test_a_search_finds_a_delayed_record_in_a_quiet_topic_among_many(shop, query):
+    shop.topics(*(f"t{n:02}" for n in range(25)), partitions=1)
+    shop.bus.publish_later("t24", b"remind", "ada", name="cart-7", delay="1h")
+    assert "t24 cart-7 ada remind" in words(shown_page(shop, "/routing/timers", **query))
+    unsearched = words(shown_page(shop, "/routing/timers"))
+    assert "Only 20 of 26 topics were checked" in unsearched
+    assert "No delayed record waits" not in unsearched
+
+
+@pytest.mark.parametrize(
+    ("may", "gap"),
+    [
+        (AsyncMock(return_value=False), "You may not read the delayed records of 1 topic"),
+        (AsyncMock(side_effect=NoLeaderError("gone")), "1 topic could not be checked, such as jobs"),
+    ],
+)
+def test_a_page_that_could_not_look_does_not_say_that_nothing_waits(shop, monkeypatch, may, gap):
+    assert "No delayed record waits" in shown_page(shop, "/routing/timers")
+    monkeypatch.setattr(timers, "may", may)
+    text = words(shown_page(shop, "/routing/timers"))
+    assert gap in text
+    assert "No delayed record waits" not in text
