@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from inspect import signature
 from typing import TYPE_CHECKING, Annotated, Any
@@ -10,13 +11,14 @@ import typer
 
 from holdfast.cli.framework.command import Session, add_options, command
 from holdfast.cli.framework.confirming import check_given, confirm, counting
-from holdfast.cli.framework.options import Limit, Yes, record_place
+from holdfast.cli.framework.options import LastError, Limit, Yes, record_place
 from holdfast.cli.framework.times import parse_moment, parsing
 from holdfast.cli.output.results import Result
 from holdfast.text.rates import parse_rate
 
 if TYPE_CHECKING:
-    from holdfast import DeadLetterFilter
+    from holdfast import Client, DeadLetterFilter
+    from holdfast.operations.letter_count import LetterCount
 
 app = typer.Typer(help="List, redrive and discard dead letters.", no_args_is_help=True)
 
@@ -45,6 +47,7 @@ class _Selection:
             "--error", metavar="TEXT", help="Select dead letters with this text in one of their errors."
         ),
     ] = None
+    last_error: LastError = None
     key: Annotated[
         str | None, typer.Option("--key", metavar="KEY", help="Select dead letters with this key.")
     ] = None
@@ -87,14 +90,15 @@ class _Selection:
                 raise typer.BadParameter("a place cannot be combined with --partition or --offset.")
             topic, partition, offset = record_place(topic, "TOPIC")
             offsets = [offset]
-        for name in ("group", "origin", "error", "key", "since", "until"):
-            check_given(getattr(self, name), f"--{name}", "all")
+        for name in ("group", "origin", "error", "last_error", "key", "since", "until"):
+            check_given(getattr(self, name), f"--{name.replace('_', '-')}", "all")
         if offsets and partition is None:
             raise typer.BadParameter("an offset needs a partition: add --partition.", param_hint="'--offset'")
         return topic, DeadLetterFilter(
             group=self.group or "",
             origin_topic=self.origin or "",
             error=self.error or "",
+            last_error=self.last_error or "",
             key=self.key,
             since=None if self.since is None else parse_moment(self.since, "--since", quiet=quiet),
             until=None if self.until is None else parse_moment(self.until, "--until", quiet=quiet),
@@ -104,6 +108,15 @@ class _Selection:
 
 
 _selection_options = add_options(list(signature(_Selection, eval_str=True).parameters.values()))
+
+
+def _count(session: Session, letters: LetterCount, count: Callable[[Client], Awaitable[str]]) -> str:
+    """Count for a question. A selection by error also lists the last errors, however long that takes."""
+    if not letters.selects_errors:
+        return counting(session, count)()
+    from holdfast.cli.actions.error_lists import count_and_list_letters
+
+    return session.call(lambda bus: count_and_list_letters(bus, letters, count))
 
 
 @command(app, "list", timeout=None)
@@ -179,7 +192,7 @@ def redrive(
             f"this redrives all dead letters of {topic} (options such as --group and --error select some)",
             f"Redrive all dead letters of {topic}?",
             "nothing was done",
-            count=counting(session, lambda bus: letters.of_redrive(bus, to=to, force=force)),
+            count=lambda: _count(session, letters, lambda bus: letters.of_redrive(bus, to=to, force=force)),
         )
     from holdfast.cli.actions.dead_letters import run_redrive
 
@@ -213,7 +226,7 @@ def discard(
 
     def count() -> str:
         nonlocal limit
-        phrase = counting(session, letters.of_discard)()
+        phrase = _count(session, letters, letters.of_discard)
         if not yes and letters.exact is not None:
             limit = letters.exact
         if limit == 0:

@@ -91,6 +91,19 @@ End = Annotated[
 Limit = Annotated[
     int | None, typer.Option("--limit", "-n", min=1, metavar="N", help="The maximum number of records.")
 ]
+LastError = Annotated[
+    str | None,
+    typer.Option(
+        "--last-error",
+        metavar="KIND",
+        help="Select records whose whole last error is this text, or of this kind. In a kind, # replaces "
+        "each word with a digit, except status codes, and '*' stands for any quoted text.",
+    ),
+]
+ErrorText = Annotated[
+    str | None,
+    typer.Option("--error", metavar="TEXT", help="Select records with this text in one of their errors."),
+]
 SkipRedriven = Annotated[
     bool | None,
     typer.Option(
