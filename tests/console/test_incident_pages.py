@@ -4,10 +4,10 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
+from holdfast.web.pages.error_patterns import pattern_of
 
 from holdfast import Nack
 from holdfast.web.pages import previews
-from holdfast.web.pages.error_patterns import pattern_of
 from tests.support.console import shown_page, words
 
 MARKUP = '<img src=x onerror="alert(1)">'
