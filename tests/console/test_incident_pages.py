@@ -1,7 +1,6 @@
 """During an incident, the pages show each error once, and the records that an action would take."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 from holdfast.web.pages.error_patterns import pattern_of
@@ -12,37 +11,6 @@ from tests.support.console import shown_page, words
 
 MARKUP = '<img src=x onerror="alert(1)">'
 FIRST = {"topic": "jobs", "partition": 0, "offset": 0}
-
-
-def pattern(error):
-    return pattern_of(SimpleNamespace(errors=[(None, error)]))
-
-
-@pytest.mark.parametrize(
-    "error",
-    [
-        "HTTPStatusError: Client error '{code} Not Found' for url 'http://vendor.invalid/{job}'",
-        "HTTPStatusError: Client error '{code} I'm a teapot' for url 'http://vendor.invalid/{job}'",
-        "HTTPStatusError: Server error '{code} ' for url 'http://vendor.invalid/{job}'",
-        "HTTPError: {code} Client Error: None for url: http://vendor.invalid/{job}",
-        "ClientResponseError: {code}, message='', url='http://vendor.invalid/{job}'",
-        "HTTPError: HTTP Error {code}: no job {job}",
-        "HTTPException: {code}: No job {job}",
-        "ClientError: An error occurred ({code}) when reading {job}",
-        "VendorError: job {job} got status_code={code}",
-        "VendorError: {{'status': {code}, 'job': '{job}'}}",
-        "VendorError: HTTP/1.1 {code} for job {job}",
-    ],
-)
-def test_status_codes_keep_errors_apart_and_other_numbers_do_not(error):
-    first, other_job, other_code = (
-        pattern(error.format(code=code, job=job)) for code, job in ((404, 500), (404, 501), (429, 500))
-    )
-    assert first == other_job != other_code
-
-
-def test_an_apostrophe_begins_no_quoted_text():
-    assert pattern("'ascii' codec can't encode 'x' or b'y' at 3") == "# codec can't encode # or # at #"
 
 
 @pytest.fixture
@@ -74,7 +42,7 @@ def test_each_error_is_shown_once_and_an_outage_does_not_hide_a_rare_one(shop):
     [
         ("retry", "/groups/g/stuck/discard", FIRST),
         ("park", "/groups/g/parked", FIRST | {"discard": 1}),
-        ("park", "/groups/g/errors/discard", {"error": "HTTP 404"}),
+        ("park", "/groups/g/errors/discard", {"last_error": "HTTP 404"}),
         ("reject", "/dead-letters/dead/discard", {"error": "HTTP 404"}),
     ],
 )

@@ -458,8 +458,8 @@ async def test_dead_letters_are_grouped_and_each_action_covers_only_its_own(shop
         "mailbox 17 is full",
         "mailbox 18 is full",
         "timeout",
-        "no such user 'ada'",
-        "no such user 'bob'",
+        "no such user 'u1'",
+        "no such user 'u2'",
     ]
     await handle(shop, [lambda record, error=error: record.reject(error) for error in errors])
 
@@ -743,7 +743,7 @@ async def test_an_action_on_an_error_covers_the_counted_records_and_no_others(sh
     await handle(shop, [lambda record, error=error: record.nack(error=error) for error in errors])
     assert "40 records with an error like this Retry all" in words(await get(shop, "/groups/billing"))
     address = f"/groups/billing/errors/{action}"
-    question = await get(shop, address, error="HTTP 400 for order #")
+    question = await get(shop, address, last_error="HTTP 400 for order #")
     assert "40 records?" in question
     await shop.test.advance(1)
     await shop.bus.publish("orders", b"x", key="late")

@@ -74,7 +74,7 @@ def test_no_list_and_no_question_shows_the_body_of_a_celery_task(shop):
     questions = [
         shown_page(shop, f"/groups/{QUEUE}/stuck/discard", **FIRST),
         shown_page(shop, f"/groups/{QUEUE}/parked", discard=1, **FIRST),
-        shown_page(shop, f"/groups/{QUEUE}/errors/discard", error="down"),
+        shown_page(shop, f"/groups/{QUEUE}/errors/discard", last_error="down"),
         shown_page(shop, "/routing/timers/cancel", topic=QUEUE, name="name-0"),
     ]
     for page in pages + questions:

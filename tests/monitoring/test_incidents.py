@@ -27,12 +27,12 @@ async def world():
 @pytest.mark.parametrize(
     ("bad", "breaker", "seconds", "cause"),
     [
-        (12, None, 40, "every call fails with ConnectionError, and 12 records wait"),
+        (12, None, 40, "every call fails (newest error: ConnectionError), and 12 records wait"),
         (
             12,
             Breaker(failures=3, rest=60),
             1,
-            "ConnectionError, an open breaker stops 1 of 1 worker",
+            "ConnectionError), an open breaker stops 1 of 1 worker",
         ),
         (1, None, 40, "has been stuck in ledger"),
     ],

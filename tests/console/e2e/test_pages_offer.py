@@ -168,3 +168,27 @@ async def test_records_whose_errors_are_hidden_can_be_retried_together_but_not_g
             assert len(await bus.retries("billing")) == 2
             await http.post("/groups/billing/errors/retry", data=form)
             assert await bus.receive("billing", wait=20)
+
+
+async def test_the_links_of_a_shared_dead_letter_topic_work_for_the_owner_of_one_group(tmp_path):
+    async with secured(tmp_path) as cluster:
+        bus = cluster.admin
+        await cluster.topics("orders", "mail", "dead")
+        for name in ("orders", "mail"):
+            await bus.create_group(name, GroupDefinition(topics=name, ordering="none", dead_letter="dead"))
+            await bus.publish(name, {"of": name})
+            (received,) = await bus.receive(name, wait=20)
+            await bus.settle(nacks=[Nack(received.token, "bad", "reject")])
+        for grant in ("manage group:orders", "consume topic:orders"):
+            await cluster.allow("ada", grant)
+        address, ca = cluster.broker.address_of(Port.TLS), cluster.folder / "tls" / "ca.crt"
+        async with serve(address, tls=True, ca=ca) as http:
+            await http.post("/sign-in", data={"token": await bus.create_token("ada")})
+            waiting, seen = ["/dead-letters/dead?group=orders"], set()
+            while waiting:
+                seen.add(address := waiting.pop())
+                page = (await http.get(address)).raise_for_status().text
+                links = map(html.unescape, re.findall(r'href="(/dead-letters/dead[^"]*|\?[^"]*)"', page))
+                waiting += {address.partition("?")[0] * (it[0] == "?") + it for it in links} - seen
+            assert any("/value" in each for each in seen)
+            assert any("as=" in each for each in seen)
