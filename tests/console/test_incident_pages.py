@@ -3,7 +3,6 @@
 import asyncio
 
 import pytest
-from holdfast.web.pages.error_patterns import pattern_of
 
 from holdfast import Nack
 from holdfast.web.pages import previews

@@ -168,7 +168,11 @@ async def crawl(world, *first):
     pages, waiting = {}, list(first)
     while waiting:
         address = waiting.pop()
-        if address not in pages and not address.startswith("/static") and not address.endswith("/value"):
+        if (
+            address not in pages
+            and not address.startswith("/static")
+            and not re.search("/value($|[?])", address)
+        ):
             pages[address] = await get(world, address)
             waiting += map(html.unescape, re.findall(r'(?:href|data-load)="(/[^"#]*)', pages[address]))
     return pages

@@ -13,7 +13,7 @@ from holdfast.errors import InvalidArgumentError
 from holdfast.web.app import create_app
 from holdfast.web.pages import dead_letters, group_errors, groups, slow_pages
 from holdfast.web.settings import Settings
-from tests.support.console import hidden_fields, shown_page, words
+from tests.support.console import hidden_fields, words
 
 ADDRESS, CREDIT = "order # has no address", "order # exceeds the limit"
 MIXED = [kind.replace("#", str(n)) for n, kind in enumerate([ADDRESS, CREDIT] * 5)]
@@ -27,6 +27,7 @@ def shop(advice, monkeypatch):
     advice.bus.create_group(
         "g", GroupDefinition(topics="jobs", ordering="none", retry=retry, dead_letter="dead")
     )
+    advice.console = create_app(Settings(endpoints=[]), lambda token: advice.bus._client)
     return advice
 
 
@@ -53,6 +54,19 @@ def failed(shop):
     return sorted(each.last_error for each in shop.bus.retries("g"))
 
 
+def send(shop, method, address, **options):
+    async def request():
+        transport = httpx.ASGITransport(shop.console)
+        async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as http:
+            return await http.request(method, address, **options)
+
+    return shop.test._on_loop(request)
+
+
+def shown_page(shop, address, **query):
+    return send(shop, "GET", address, params=query).raise_for_status().text
+
+
 def follow(shop, page, text, label):
     """Open the link with a label in the row that has a text."""
     (row,) = [each for each in re.findall("<li>.*?</li>", page, re.DOTALL) if text in words(each)]
@@ -61,13 +75,8 @@ def follow(shop, page, text, label):
 
 
 def confirm(shop, question, **typed):
-    async def post():
-        app = create_app(Settings(endpoints=[]), lambda token: shop.bus._client)
-        async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://localhost") as http:
-            address = re.search('class="card dialog" method="post" action="([^"]*)', question)[1]
-            return await http.post(address, data=hidden_fields(question) | typed)
-
-    return shop.test._on_loop(post)
+    address = re.search('class="card dialog" method="post" action="([^"]*)', question)[1]
+    return send(shop, "POST", address, data=hidden_fields(question) | typed)
 
 
 def test_the_client_adds_up_the_parts_of_a_selection_and_keeps_its_limit(shop):

@@ -190,7 +190,7 @@ async def test_mixed_errors_are_not_reported_as_one(world):
 
     await bus.publish_many("orders", list(range(6)))
     await test.advance(2)
-    assert "fails with KeyError or ValueError." in (await bus.diagnose_group("ledger")).in_words()
+    assert "fails (newest error: KeyError or ValueError)." in (await bus.diagnose_group("ledger")).in_words()
 
 
 async def test_dead_letters_of_one_batch_decode_it_once(world):
@@ -222,7 +222,7 @@ async def test_an_open_breaker_and_its_error_are_still_named_after_an_operators_
     await bus.discard_record("ledger", (await bus.retries("ledger"))[0])
     await test.advance(1)
     words = (await bus.diagnose_group("ledger")).in_words()
-    assert "with ConnectionError. An open breaker stops 1 of 1 worker. 11 records wait." in words
+    assert "ConnectionError). An open breaker stops 1 of 1 worker. 11 records wait." in words
 
 
 @pytest.mark.parametrize("breaker", [False, True])

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from holdfast import DeadLetterFilter, ParkRecord, RejectRecord, Retry
+from holdfast import DeadLetterFilter, ParkRecord, RejectRecord, Retry, RetryLater
 from holdfast.chaos.browser import chromium, find_chromium
 
 pytestmark = [
@@ -47,9 +47,9 @@ class Billing:
         elif "lacks" not in error:
             raise RejectRecord(error)
         elif int(error.split()[1]) % 2:
-            raise ParkRecord(error)
+            raise ParkRecord(reason=error)
         else:
-            raise ValueError(error)
+            raise RetryLater(reason=error)
 
     async def fail(self, templates):
         """Let a new record fail for each template, and return their errors."""
