@@ -9,7 +9,8 @@ import pytest
 from holdfast import GroupDefinition, Record
 from holdfast.client.handlers import starting
 from holdfast.client.handlers.groups.group_setup import GroupSetup
-from holdfast.cluster.delivery.group.store.handler_filter import HandlerFilter
+from holdfast.cluster.delivery.group.store import filter_decision
+from tests.apply.kit import apply, passes
 from tests.filters.levels import set_level
 from tests.support.sim_stage import play
 
@@ -118,7 +119,7 @@ async def test_a_filter_ends_although_the_dead_letter_topic_was_deleted(deploys)
 
 
 async def test_a_refused_end_of_a_filter_harms_no_member_that_has_defined_the_group(deploys, monkeypatch):
-    change, refused = HandlerFilter._change, []
+    change, refused = filter_decision._change, []
 
     async def lacks_grant(setup, *_):
         setup.creates_by_joining = True
@@ -130,7 +131,7 @@ async def test_a_refused_end_of_a_filter_harms_no_member_that_has_defined_the_gr
             refused.append(found)
         return found
 
-    monkeypatch.setattr(HandlerFilter, "_change", outdated_once)
+    monkeypatch.setattr(filter_decision, "_change", outdated_once)
     monkeypatch.setattr(GroupSetup, "_create", lacks_grant)
     old = await deploys.start(EU)
     await deploys.start()
@@ -149,12 +150,56 @@ async def test_a_restart_of_the_only_new_worker_skips_nothing(deploys):
     assert (deploys.new.count("us"), "us" in deploys.old) == (4, False)
 
 
+@pytest.mark.parametrize("changes_leader", [False, True])
+@pytest.mark.parametrize("options", KINDS, ids=str)
+async def test_records_wait_however_long_the_new_workers_are_away(deploys, options, changes_leader):
+    old = await deploys.start(EU, **options)
+    await deploys.stop(await deploys.start(**options))
+    if changes_leader:
+        deploys.test.restart_broker()
+    await deploys.publish()
+    await deploys.stop(old)
+    old = await deploys.start(EU, **options)
+    await deploys.test.advance(200)
+    assert (await deploys.bus.diagnose_group("g")).bottleneck == "ending filter"
+    await deploys.start(**options)
+    await deploys.stop(old)
+    assert (deploys.new.count("us"), "us" in deploys.old) == (4, False)
+
+
+def test_the_commands_name_the_wait_and_give_a_deploy_up(commands):
+    bus, test = commands.bus, commands.test
+    bus.create_topic("orders", partitions=1)
+    for where in (EU, None):
+
+        @test.subscriber("orders", group="g", where=where)
+        def ship(order: bytes): ...
+
+        test.advance(10)
+    test.stop(test.members[-1])
+    bus.publish("orders", b"", headers={"region": "us"})
+    test.advance(100)
+    described = " ".join(commands("group describe g").out.split())
+    assert "a deploy has dropped the group's filter" in described
+    assert "`holdfast group resume g`" in described
+    for line in ("group pause g", "group resume g", "group update g --ack-timeout 9s"):
+        commands(line)
+        test.advance(2)
+    assert (bus.lag("g")[0].records, bus.group("g").filter_stays) == (1, False)
+    assert "skips records again" in commands("group resume g").out
+    test.advance(2)
+    assert bus.lag("g")[0].records == 0
+    commands(f'group update g --where "{EU}"')
+    assert bus.group("g").filter_stays
+
+
 async def test_a_deploy_that_is_given_up_leaves_the_filter_at_work(deploys):
     await deploys.start(EU)
     new = await deploys.start()
     await deploys.publish()
     await deploys.stop(new)
-    await deploys.test.advance(60)
+    await deploys.bus.resume_group("g")
+    await deploys.test.advance(2)
     assert sum(each.records for each in await deploys.bus.lag("g")) == 0
     assert (await deploys.filter(), deploys.old + deploys.new) == (EU, ["eu"] * 4)
 
@@ -171,6 +216,8 @@ async def test_a_rollback_brings_the_filter_back(deploys, monkeypatch, is_last_r
     assert await deploys.filter() == EU
     assert sum(each.records for each in await deploys.bus.lag("g")) == 4
     await deploys.stop(new)
+    await deploys.test.advance(60)
+    assert sum(each.records for each in await deploys.bus.lag("g")) == 0
     assert deploys.old + deploys.new == ["eu"] * 4
 
 
@@ -188,6 +235,27 @@ async def test_an_operator_takes_a_filter_over_by_changing_it(deploys):
     await deploys.bus.put_group("g", GroupDefinition(topics="orders", where=EU))
     await deploys.start()
     assert await deploys.filter() == EU
+
+
+@pytest.mark.parametrize("by", ["apply", "put_group", "create_group"])
+async def test_an_operator_takes_a_filter_over_by_naming_the_same_text(deploys, by):
+    bus, text = deploys.bus, f'groups.g = {{topics = "orders", where = "{EU}"}}'
+    await deploys.stop(await deploys.start(EU))
+    if by == "apply":
+        assert len(await apply(bus, text)) == 1
+        assert await passes(bus, text, strict=False, names=())
+    else:
+        await getattr(bus, by)("g", (await bus.group("g")).definition)
+    await deploys.stop(await deploys.start(EU))
+    await deploys.start()
+    assert await deploys.filter() == EU
+
+
+async def test_a_file_that_omits_the_filter_leaves_it_to_the_handlers(deploys):
+    await deploys.stop(await deploys.start(EU))
+    assert len(await apply(deploys.bus, 'groups.g = {topics = "orders", ack_timeout = "9s"}')) == 1
+    await deploys.start()
+    assert await deploys.filter() is None
 
 
 async def test_an_old_filter_stays_until_a_handler_has_named_it(deploys):

@@ -13,7 +13,7 @@ from holdfast.cli.commands import route as route_command
 from holdfast.cli.output import groups as group_output
 from holdfast.cli.output.printing import to_json
 from holdfast.cli.output.results import print_text
-from holdfast.errors import InvalidArgumentError
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 
 WRONG, RIGHT = "json.amount >= 100", "double(json.amount) >= 100"
 FRAUD = GroupDefinition(topics="payments", ordering="none", where=WRONG, dead_letter="dead")
@@ -185,7 +185,8 @@ async def test_the_failures_of_a_named_replay_leave_the_live_record_done(bus, te
 async def test_every_reader_warns_of_a_comparison_that_is_never_true(bus, caplog):
     await bus.create_group("fraud", replace(FRAUD, where="key == 42"))
     await bus.set_route("copy", "payments", to="dead", where="key == 42")
-    assert [each async for each in bus.replay("payments", where="key == 42")] == []
+    with pytest.raises(FailedPreconditionError, match="failed on 3 records"):
+        await anext(bus.replay("payments", where="key == 42"))
     assert caplog.text.count("never true") == 3
 
 

@@ -256,6 +256,21 @@ async def test_an_old_group_changes_when_a_worker_meets_the_new_level(bus, test,
     assert (await parked(bus), await named_by_doctor(bus)) == ([] if choice else [10, 12], [])
 
 
+def test_a_choice_that_the_level_cannot_store_is_refused(commands):
+    bus, skips = commands.bus, GroupDefinition(topics="payments", where=LARGE, on_filter_error="skip")
+    bus.create_topic("payments", partitions=1)
+    set_level(commands.test, 11)
+    with pytest.raises(FailedPreconditionError, match="storing on_filter_error=skip needs feature level 12"):
+        bus.create_group("fraud", skips)
+    bus.create_group("fraud", replace(skips, on_filter_error=None))
+    bus.create_group("fraud", skips)
+    line = "group update fraud --on-filter-error skip"
+    assert "needs feature level 12" in commands(line, status=1).err
+    set_level(commands.test, 12)
+    commands(line)
+    assert bus.group("fraud").definition.on_filter_error == "skip"
+
+
 async def test_a_worker_skips_nothing_of_the_backlog_of_an_old_group(bus, test):
     set_level(test, 11)
     definition = GroupDefinition(topics="payments", ordering="none", where=LARGE)

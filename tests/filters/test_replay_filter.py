@@ -1,9 +1,9 @@
-"""``replay(where=...)`` returns only the matches, and says what it skipped for an error."""
+"""``replay(where=...)`` returns only the matches, and fails at its end if it could not judge a record."""
 
 import pytest
 
 import holdfast
-from holdfast.errors import InvalidArgumentError
+from holdfast.errors import FailedPreconditionError, InvalidArgumentError
 from holdfast.testing import TestBus
 
 
@@ -13,7 +13,10 @@ async def test_matches_keep_their_offsets_and_errors_are_logged(caplog):
         await bus.create_topic("sales", partitions=1)
         await bus.publish_many("sales", [{"n": 9}, {"n": 1}, b"text", {"n": 7}, {}, {"n": 8}])
         await bus.publish("sales", {"n": 0})
-        found = [record async for record in bus.replay("sales", start=1, where="json.n > 5")]
+        records = bus.replay("sales", start=1, where="json.n > 5")
+        found = [await anext(records), await anext(records)]
+        with pytest.raises(FailedPreconditionError, match=r"failed on 1 record, last on sales\[0\]@2"):
+            await anext(records)
         assert [(record.offset, record.value) for record in found] == [(3, b'{"n":7}'), (5, b'{"n":8}')]
         first, last = caplog.messages
         assert "sales[0]@2: the value is not JSON" in first
@@ -21,3 +24,21 @@ async def test_matches_keep_their_offsets_and_errors_are_logged(caplog):
         assert [batch async for batch in bus.replay_batches("sales", where=holdfast.Condition("false"))] == []
         with pytest.raises(InvalidArgumentError, match="column 5"):
             await anext(bus.replay("sales", where="key = 'a'"))
+
+
+def test_a_missing_field_or_a_deletion_is_no_match_and_a_replay_without_an_end_goes_on(commands):
+    bus = commands.bus
+    bus.create_topic("sales", partitions=1)
+    bus.publish_many("sales", [{}, {"n": None}, b"", {"n": 5}], keys=list("abcd"))
+    assert [each.offset for each in bus.replay("sales", where="json.n >= 5")] == [3]
+    bus.publish_many("sales", [{"n": "5"}, b"text", {"n": 6}])
+    assert commands("replay sales --where 'json.n >= 6' --follow --limit 1").out.count('{"n":6}') == 1
+
+
+@pytest.mark.parametrize("options", ["", "--last 1"])
+def test_the_command_prints_all_matches_and_then_fails(commands, options):
+    commands.bus.create_topic("sales", partitions=1)
+    commands.bus.publish_many("sales", [{"n": "5"}, b"text", {"n": 5}])
+    printed = commands(f"replay sales --where 'json.n == 5' {options}", status=1)
+    assert printed.out.count('{"n":5}') == 1
+    assert "may lack matches, because its condition failed on 2 records" in " ".join(printed.err.split())

@@ -131,3 +131,6 @@ ACCEPTED |= {
         ("tests/schemas/test_lowest_pydantic.py::test_the_laws_hold_under_the_lowest_pydantic", "deploys.py"),
     )
 }
+ACCEPTED["tests/filters/test_replay_filter.py::test_matches_keep_their_offsets_and_errors_are_logged"] = (
+    Accepted("correction", "raises it after its last match", "may lack matches")
+)

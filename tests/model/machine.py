@@ -47,6 +47,7 @@ from .reference import (
     Window,
     is_valid,
     judge,
+    lacks_field,
 )
 from .system import System, logged
 
@@ -440,8 +441,13 @@ class Shop(RuleBasedStateMachine):
             *ways,
             (readers.replay, "shop.*" if skip_redriven else SOURCES, SOURCES),
         ]:
+            failed = self.model.read(topics, window, where, skip_redriven, "failed")
+            # HTTP only counts the records that it cannot judge.
+            fails = reader is not readers.http and any(it.value and not lacks_field(it) for it in failed)
             try:
-                found, reported = await reader(self.system, asked, **options)
+                found, reported = await reader(
+                    self.system, asked, **options | ({"fails": True} if fails else {})
+                )
             except OffsetOutOfRangeError:
                 assert window.by == "index", "a start time is refused"
                 reported = True

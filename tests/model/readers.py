@@ -3,15 +3,17 @@
 import asyncio
 import io
 import json
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
+
+import pytest
 
 import holdfast
 from holdfast.cli.actions.exports import export_records
 from holdfast.cli.actions.reading import ReplayRequest
 from holdfast.cli.output.progress import ProgressBar
-from holdfast.errors import OffsetOutOfRangeError, StorageError
+from holdfast.errors import FailedPreconditionError, OffsetOutOfRangeError, StorageError
 
 from .reference import GROUP_LETTERS, SOURCES
 from .system import logged
@@ -138,17 +140,23 @@ def mentions_retention(warnings):
     return any("retention" in line for line in warnings)
 
 
-async def replay(system, topic, **options):
+def failing_at_end(fails):
+    return pytest.raises(FailedPreconditionError, match="may lack matches") if fails else nullcontext()
+
+
+async def replay(system, topic, fails=False, **options):
     """Return the records of a window, and whether a loss was reported. So do the next two functions."""
-    with logged() as warnings:
-        found = [from_client(record) async for record in system.bus.replay(topic, **options)]
+    found = []
+    with logged() as warnings, failing_at_end(fails):
+        async for record in system.bus.replay(topic, **options):
+            found.append(from_client(record))
     return found, mentions_retention(warnings)
 
 
-async def export(system, topic, start, end, **options):
+async def export(system, topic, start, end, fails=False, **options):
     plain = {"partitions": (), "follow": False, "limit": None, "basis": "record", "linearizable": True}
     request, file = ReplayRequest(topic, start, end, **plain, **options), io.BytesIO()
-    with logged() as warnings:
+    with logged() as warnings, failing_at_end(fails):
         await export_records(system.bus, request, file, ProgressBar(""))
     return [from_json(json.loads(line)) for line in file.getvalue().splitlines()], mentions_retention(
         warnings

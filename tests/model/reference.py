@@ -289,8 +289,8 @@ class Model:
 
     # Readers without a position
 
-    def read(self, topics, window, where, skip_redriven):
-        found = [each for each in self.stored(*topics) if each in window and judge(where, each) == "match"]
+    def read(self, topics, window, where, skip_redriven, verdict="match"):
+        found = [each for each in self.stored(*topics) if each in window and judge(where, each) == verdict]
         if skip_redriven is None:
             return [each for each in found if not each.addressee or each.first.removed]
         return [each for each in found if not (skip_redriven and each.addressee)]

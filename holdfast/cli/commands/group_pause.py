@@ -79,13 +79,16 @@ def pause(
 def resume(session: Session, name: Group) -> Result:
     """Let a paused group continue.
 
-    All retries that became due during the pause are due at once.
+    All retries that became due during the pause are due at once. If the group is not paused, but waits
+    because a deploy has dropped its filter, this gives that deploy up: the filter skips records again.
     """
 
     async def work(bus: Client) -> Result:
         was_paused = (await bus.group(name, timeout=session.timeout)).paused_at is not None
-        await bus.resume_group(name, timeout=session.timeout)
         text = f"resumed {name}" if was_paused else f"{name} was not paused"
+        if (await bus.diagnose_group(name, timeout=session.timeout)).bottleneck == "ending filter":
+            text = f"the filter of {name} skips records again, as long as no worker drops it"
+        await bus.resume_group(name, timeout=session.timeout)
         return Result({"group": name, "was_paused": was_paused}, text)
 
     return session.call(work)
