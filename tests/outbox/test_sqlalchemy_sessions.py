@@ -16,6 +16,7 @@ from sqlalchemy.orm import (
 )
 
 from holdfast import Record
+from holdfast.errors import InvalidArgumentError
 from holdfast.inbox import SqlAlchemyInbox
 from holdfast.outbox import DatabaseError, SqlAlchemyOutbox
 
@@ -140,3 +141,42 @@ def test_put_encodes_an_object_after_the_flush_has_given_it_an_id(engine):
         db.add(order := Placed())
         outbox.put(db, "orders", order)
         assert db.scalars(BODIES).all() == [b'{"id":1}']
+
+
+@pytest.mark.parametrize(
+    "put",
+    [
+        lambda db, order: outbox.put(db, "orders", "placed", key=order.id),
+        lambda db, order: outbox.put(db, "orders", "placed", key=str(order.id)),
+        lambda db, order: outbox.put_many(db, "orders", ["placed"], [order.id]),
+    ],
+    ids=["put", "text", "put_many"],
+)
+def test_the_missing_id_of_a_new_object_is_refused_as_a_key(engine, put):
+    with Session(engine) as db:
+        db.add(order := Order())
+        with pytest.raises(InvalidArgumentError, match=r"a new Order has no id yet: call flush\(\)"):
+            put(db, order)
+        db.flush()
+        put(db, order)
+        assert len(db.scalars(BODIES).all()) == 1
+
+
+def test_a_record_may_have_no_key_beside_new_objects(engine):
+    with Session(engine) as db:
+        db.add(Order())
+        outbox.put(db, "orders", "omitted")
+        db.add(Order(id=7))
+        outbox.put(db, "orders", "no id is missing", key=None)
+        db.add(order := Order())
+        outbox.put_many(db, "orders", ["read after the flush"], (each.id for each in [order]))
+        assert len(db.scalars(BODIES).all()) == 3
+
+
+async def test_an_asynchronous_session_refuses_a_missing_id_too():
+    engine = create_async_engine("sqlite+aiosqlite://")
+    async with async_sessionmaker(engine)() as db:
+        db.add(order := Order())
+        with pytest.raises(InvalidArgumentError, match="has no id yet"):
+            await outbox.put(db, "orders", "placed", key=order.id)
+    await engine.dispose()
