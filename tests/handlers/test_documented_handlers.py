@@ -132,10 +132,10 @@ def test_an_around_that_cannot_work_is_refused_where_it_is_written():
 
 def test_handlers_from_one_definition_do_not_replace_each_other():
     bus = client()
-    for _ in range(2):
+    for number in range(2):
 
-        @bus.subscriber("a", group="g")
-        @bus.subscriber("b", group="g")
+        @bus.subscriber(f"a{number}", group="g")
+        @bus.subscriber(f"b{number}", group="g")
         async def handle(record: holdfast.Record) -> None: ...
 
     assert len(bus._host.handlers) == 4
@@ -143,14 +143,17 @@ def test_handlers_from_one_definition_do_not_replace_each_other():
 
 @pytest.mark.parametrize("ordering", ["partition", "none"])
 async def test_a_named_replay_sends_each_handler_only_its_own_topics(ordering):
-    bus, old, new = client(), [], []
+    bus, old, new, deploys = client(), [], [], []
     for topics, seen in ((["a", "b"], new), (["a"], old)):
 
-        @bus.subscriber(topics, group="g", ordering=ordering, on_replay="run")
+        @subscriber(topics, group="g", ordering=ordering, on_replay="run")
         async def handle(record: holdfast.Record, seen=seen) -> None:
             seen.append(record.topic)
 
+        deploys.append(handle)
+
     async with TestBus(bus) as test:
+        test.include(*deploys)
         await test.settle()
         await bus.publish_many("b", [""] * 20, range(20))
         await test.settle()

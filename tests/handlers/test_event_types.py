@@ -1,5 +1,7 @@
 """Handlers of one group with different payload types."""
 
+import importlib
+import sys
 from dataclasses import dataclass
 from enum import Enum
 from typing import Annotated, ClassVar, Literal
@@ -120,26 +122,68 @@ async def test_a_named_replay_waits_until_every_type_has_a_function(test, bus, s
     assert (await bus.replay_info("again")).state == "done"
 
 
-async def test_unnamed_handlers_replace_each_other_only_for_the_same_records(bus, caplog):
+async def test_functions_of_one_name_all_run_unless_they_want_the_same_records(bus):
     seen = []
 
     @bus.subscriber("t", group="g")
-    async def _(event: Paid):
-        seen.append("replaced")
-
-    @bus.subscriber("t", group="g")
-    async def _(event: Cancelled):
+    async def handle(event: Paid):
         seen.append(event)
 
     @bus.subscriber("t", group="g")
-    async def _(event: Paid):
+    async def handle(event: Cancelled):  # noqa: F811
         seen.append(event)
+
+    with pytest.raises(GroupConflictError, match=r"two functions of the name .*handle would take"):
+
+        @bus.subscriber("t", group="g")
+        async def handle(event: Paid): ...
 
     async with TestBus(bus) as test:
         for event in (Paid(), Cancelled()):
             await test.publish("t", event, "key")
         await test.settle()
     assert seen == [Paid(), Cancelled()]
+
+
+class Counter:
+    def count(self, event: dict): ...
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda: taking(dict, []),
+        lambda: subscriber("t", group="g")(Counter().count),
+        lambda: subscriber("t", group="g")(lambda record: None),
+    ],
+    ids=["closure", "method", "lambda"],
+)
+def test_two_products_of_a_factory_are_refused_but_one_may_run_twice(bus, make):
+    first = make()
+    bus.include(first)
+    bus.include(subscriber("t", group="g", payload=first.options.payload)(first.function))
+    with pytest.raises(GroupConflictError, match="two functions of the name"):
+        bus.include(make())
+    assert len(bus.handlers) == 2
+
+
+def test_a_reloaded_module_replaces_its_handlers(bus, tmp_path, monkeypatch):
+    code = "import holdfast\n@holdfast.subscriber('t', group='g')\ndef bill(order: dict): ...\n"
+    (file := tmp_path / "reloaded_handlers.py").write_text(code)
+    monkeypatch.syspath_prepend(tmp_path)
+    module = importlib.import_module(file.stem)
+    bus.include(module.bill)
+    file.write_text("\n" + code)
+    bus.include(importlib.reload(module).bill)
+    del sys.modules[file.stem]
+    assert list(bus.handlers) == [module.bill]
+
+
+def test_unnamed_handlers_of_a_notebook_replace_each_other_only_for_the_same_records(bus, caplog):
+    notebook = {"bus": bus, "Paid": Paid, "Cancelled": Cancelled, "__name__": "__main__"}
+    for kind in ("Paid", "Cancelled", "Paid"):
+        exec(f"@bus.subscriber('t', group='g')\nasync def _(event: {kind}): ...", notebook)
+    assert [each.payload_type for each in bus.handlers] == [Cancelled, Paid]
     assert caplog.text.count("give them different names") == 1
 
 

@@ -134,3 +134,13 @@ ACCEPTED |= {
 ACCEPTED["tests/filters/test_replay_filter.py::test_matches_keep_their_offsets_and_errors_are_logged"] = (
     Accepted("correction", "raises it after its last match", "may lack matches")
 )
+ACCEPTED |= {
+    f"tests/handlers/test_documented_handlers.py::{test}": Accepted(
+        "correction", "Two functions of one name are now refused", "two functions of the name"
+    )
+    for test in (
+        "test_handlers_from_one_definition_do_not_replace_each_other",
+        "test_a_named_replay_sends_each_handler_only_its_own_topics[partition]",
+        "test_a_named_replay_sends_each_handler_only_its_own_topics[none]",
+    )
+}

@@ -11,9 +11,14 @@ def tables():
     from django.core.management import call_command
     from django.db import connection
 
+    from holdfast.integrations.django.project import project_client
+
     set_up_django()
     call_command("migrate", verbosity=0, skip_checks=False)
+    handlers = project_client()._client._host.handlers
+    before = list(handlers)
     yield
+    handlers[:] = before  # The project's client outlives the test.
     connection.connection.close()
     connection.connection = None
 
@@ -41,6 +46,51 @@ def test_a_committed_event_takes_effect_once():
         test.settle()
         assert test.attempts("billing") == [1, 1]
         assert [record.value for record in test.records("invoices")] == [b"committed"]
+
+
+def test_a_renamed_group_keeps_its_inbox_and_repeats_nothing():
+    import holdfast
+    from holdfast.integrations.django import bus, publish, subscriber
+    from holdfast.testing.django import project_test_bus
+
+    def ship(order: str):
+        publish("parcels", order)
+
+    @subscriber("paid", group="shipping", once=True, ordering="none")
+    def ship_most(order: str):
+        if order == "parked":
+            raise holdfast.ParkRecord("later")
+        ship(order)
+
+    with project_test_bus() as test:
+        for topic in ("paid", "parcels"):
+            test.create_topic(topic, 1, idempotency_ttl_ms=60_000)
+        bus.publish_many("paid", ["parked", "done"])
+        test.settle()
+        position = bus.group_position("shipping")
+        renamed = subscriber("paid", group="shop.shipping", once=True, inbox="shipping", start=position)
+        test.include(renamed(ship))
+        test.settle()
+        assert test.attempts("shop.shipping") == [1, 1]
+        assert [record.value for record in test.records("parcels")] == [b"done", b"parked"]
+
+
+def test_handlers_of_one_factory_and_an_inbox_without_once_are_refused():
+    from django.core.exceptions import ImproperlyConfigured
+
+    from holdfast.errors import GroupConflictError
+    from holdfast.integrations.django import subscriber
+
+    def notify(channel, **options):
+        @subscriber("signups", group="notify", **options)
+        def send(user: str):
+            return channel
+
+    notify("mail")
+    with pytest.raises(GroupConflictError, match="take each other's records"):
+        notify("sms")
+    with pytest.raises(ImproperlyConfigured, match="inbox= needs once=True"):
+        notify("mail", inbox="former")
 
 
 def test_querysets_are_many_values_and_keys():
