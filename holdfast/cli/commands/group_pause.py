@@ -86,7 +86,8 @@ def resume(session: Session, name: Group) -> Result:
     async def work(bus: Client) -> Result:
         was_paused = (await bus.group(name, timeout=session.timeout)).paused_at is not None
         text = f"resumed {name}" if was_paused else f"{name} was not paused"
-        if (await bus.diagnose_group(name, timeout=session.timeout)).bottleneck == "ending filter":
+        found = None if was_paused else await bus.diagnose_group(name, timeout=session.timeout)
+        if found is not None and found.bottleneck == "ending filter":
             text = f"the filter of {name} skips records again, as long as no worker drops it"
         await bus.resume_group(name, timeout=session.timeout)
         return Result({"group": name, "was_paused": was_paused}, text)
