@@ -259,3 +259,56 @@ async def test_a_second_tab_does_not_seek_again_but_the_work_of_members_does_not
     async with shop.bus.join("billing") as member:
         await (await anext(aiter(member))).ack()
     assert [(await shop.http.post(action, data=form)).status_code for form in (first, second)] == [303, 409]
+
+
+async def message(world, address, fields=()):
+    """Answer a question, and return the tone and the text of the next page's message."""
+    page = await answer(world.http, address, fields, follow_redirects=True)
+    return re.search(r'class="note (\w+)" role="(?:status|alert)">([^<]+)', page.text).groups()
+
+
+async def test_a_success_is_reported_only_if_something_happened(shop):
+    await shop.bus.publish("orders", b"x")
+    await shop.bus.settle([each.token for each in await shop.bus.receive("billing", wait=0)])
+    await shop.bus.start_replay("fix", "billing", start="earliest")
+    for subject in ("/groups/billing", "/routing/timers/nightly", "/replays/fix"):
+        changes = ("pause", "pause", "resume", "resume")
+        assert [(await message(shop, f"{subject}/{it}"))[0] for it in changes] == ["good", "warn"] * 2
+
+
+async def test_a_finished_replay_is_not_started_again_and_is_removed_and_not_cancelled(shop):
+    form = {"name": "fix", "from": "earliest"}
+    assert await message(shop, "/groups/billing/replay", form) == ("good", "The named replay was started.")
+    await shop.test.advance(5)
+    assert "is done; choose another name" in (await message(shop, "/groups/billing/replay", form))[1]
+    assert "Remove the named replay fix?" in (await shop.http.get("/replays/fix/cancel")).text
+    assert await message(shop, "/replays/fix/cancel") == ("good", "The named replay was removed.")
+
+
+async def test_an_old_link_does_not_offer_to_cancel_a_record_that_is_gone(shop):
+    await shop.bus.publish("orders", b"x")
+    job = "/groups/billing/stuck/discard?topic=orders&partition=0&offset=0&cancel=1"
+    for address in ("/routing/timers/cancel?topic=orders&name=cart", job):
+        assert (await message(shop, address))[0] == "good"
+        page = (await shop.http.get(address)).text
+        assert ("nothing to cancel" in page, 'method="post"' in page) == (True, False)
+
+
+@pytest.mark.parametrize("headers", [{"a": "b=c"}, {"a=b": "c"}, {" a": "b"}, {"a": "b\nc=d"}])
+async def test_a_text_record_is_published_again_with_its_event_time_and_headers(shop, headers):
+    happened = datetime(2019, 5, 6, 7, 8, 9, 123_456, tzinfo=UTC)
+    await shop.bus.publish("jobs", "text", "ada", headers=headers, timestamp=happened)
+    address = "/topics/jobs/publish?partition=0&offset=0"
+    page = (await shop.http.get(address)).text
+    action, form = await open_form(shop, address)
+    shown = re.findall(r'<input name="(\w+)" value="([^"]*)', page)
+    shown += re.findall(r'<textarea name="(\w+)"[^>]*>\n([^<]*)', page)
+    await shop.http.post(action, data=form | TYPED | {name: html.unescape(text) for name, text in shown})
+    original, copy = ((it.key, it.value, it.headers, it.timestamp) for it in shop.test.records("jobs"))
+    assert copy == original
+
+
+async def test_a_typed_header_that_the_client_would_drop_is_refused(shop):
+    tone, text = await message(shop, PUBLISH, TYPED | {"headers": "holdfast-route=r/t/0/1"})
+    assert (tone, "only the brokers write holdfast-route" in text) == ("bad", True)
+    assert shop.test.records("orders") == []

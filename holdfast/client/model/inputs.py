@@ -11,7 +11,7 @@ from uuid import UUID
 
 from holdfast.common.django_types import is_lazy_text, is_model
 from holdfast.errors import InvalidArgumentError
-from holdfast.headers import LATE, REDRIVE, ROUTE, Headers
+from holdfast.headers import Headers, marks_copy
 from holdfast.text.arguments import parsing
 from holdfast.text.rates import parse_rate
 
@@ -160,7 +160,7 @@ def to_headers(headers: HeadersInput, extra: Headers | None = None) -> Headers |
             )
         name, value = pair
         _utf8(name, "headers")
-        if name.startswith(REDRIVE) or name in (ROUTE, LATE):
+        if marks_copy(name):
             continue
         found.append((name, to_key(value, "headers")))
     if extra:
