@@ -30,7 +30,7 @@ class ListChangesResponse(_message.Message):
     def __init__(self, changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., next_page: _Optional[bytes] = ...) -> None: ...
 
 class Change(_message.Message):
-    __slots__ = ("time_us", "record", "offset", "address", "before", "after", "withheld_changes")
+    __slots__ = ("time_us", "record", "offset", "address", "before", "after", "withheld_changes", "cursor")
     TIME_US_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +38,7 @@ class Change(_message.Message):
     BEFORE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     WITHHELD_CHANGES_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
     time_us: int
     record: bytes
     offset: int
@@ -45,7 +46,8 @@ class Change(_message.Message):
     before: ChangedState
     after: ChangedState
     withheld_changes: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, time_us: _Optional[int] = ..., record: _Optional[bytes] = ..., offset: _Optional[int] = ..., address: _Optional[str] = ..., before: _Optional[_Union[ChangedState, _Mapping]] = ..., after: _Optional[_Union[ChangedState, _Mapping]] = ..., withheld_changes: _Optional[_Iterable[str]] = ...) -> None: ...
+    cursor: bytes
+    def __init__(self, time_us: _Optional[int] = ..., record: _Optional[bytes] = ..., offset: _Optional[int] = ..., address: _Optional[str] = ..., before: _Optional[_Union[ChangedState, _Mapping]] = ..., after: _Optional[_Union[ChangedState, _Mapping]] = ..., withheld_changes: _Optional[_Iterable[str]] = ..., cursor: _Optional[bytes] = ...) -> None: ...
 
 class ChangedState(_message.Message):
     __slots__ = ("topic", "group", "route", "schedule", "quota", "grants", "position", "partitions", "cut", "paused", "rate", "schema_version", "withheld", "too_large", "later_grants")

@@ -91,7 +91,8 @@ async def test_the_trail_holds_no_key_payload_or_secret(bus, test):  # noqa: F81
         ["record: (not kept) -> (not kept)"],
     ]
     await bus.start_replay("fix", "billing", start="earliest", where="json.customer == 'alice'")
-    await bus.cancel_delayed("out", "alice", audit=True)
+    await bus.publish_later("out", b"x", "alice", delay=60, name="cart-alice")
+    await bus.cancel_delayed("out", "cart-alice", audit=True)
     await bus.delete_schedule("s")
     await bus.delete_route("r")
     await bus.delete_group("g")

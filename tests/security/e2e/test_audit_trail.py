@@ -225,6 +225,8 @@ async def test_a_decision_is_recorded_even_if_it_changes_no_row(tmp_path):
             await bus.set_archive(archive, take_over=True)
             await bus.seek_group("billing", "orders", "earliest")
             await bus.seek_route("copy", "earliest")
-            await bus.cancel_delayed("orders", "by a person", audit=True)
+            await bus.publish_later("orders", b"x", delay=600, name="by a person")
+            for _ in range(2):
+                await bus.cancel_delayed("orders", "by a person", audit=True)
         actions = ["set archive", "set archive", "seek group", "seek route", "cancel delayed record"]
         assert [each["action"] for each in (await cluster.trail())[before:]] == 2 * actions

@@ -1,0 +1,88 @@
+"""The audit trail gives an action one row, and has pages."""
+
+from __future__ import annotations
+
+import asyncio
+import html
+import re
+from dataclasses import replace
+
+from holdfast import Nack
+from holdfast.web.pages import audit_rows
+from tests.console.test_forms import shop  # noqa: F401
+from tests.support.console import words
+
+
+async def rows(world, address="/cluster/audit"):
+    """Return the text of each row of a page, and the address of the next page."""
+    page = (await world.http.get(address)).raise_for_status().text
+    older = re.search('href="([^"]*)">Older', page)
+    return [words(it) for it in re.findall("<tr>(.*?)</tr>", page, re.DOTALL)[1:]], older and html.unescape(
+        older[1]
+    )
+
+
+async def fail(bus, count, how):
+    await bus.publish_many("orders", [b"x"] * count, [str(number) for number in range(count)])
+    while found := await bus.receive("billing", count, wait=0):
+        await bus.settle(nacks=[Nack(each.token, "bad", how) for each in found])
+
+
+async def test_each_redrive_has_one_row_with_all_its_records(shop, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(audit_rows, "_STEP", 4)
+    await fail(shop.bus, 12, "reject")
+    for limit in (9, 3):
+        redrive = asyncio.ensure_future(shop.bus.redrive_dead_letters("dead", limit=limit, rate=10))
+        while not redrive.done():
+            await shop.test.advance(0.1)
+    (second, first, before, *_), _ = await rows(shop)
+    assert "records: 9 groups: billing In 9 steps" in first
+    assert "records: 3 groups: billing In 3 steps" in second
+    assert "redrive" not in before
+
+
+async def test_the_calls_of_one_action_share_a_row_and_a_later_action_has_its_own(shop):  # noqa: F811
+    await fail(shop.bus, 3, "retry")
+    for offset, pause in enumerate((0, 10, 0)):
+        await shop.bus.discard_record("billing", ("orders", 0, offset))
+        await shop.test.advance(pause)
+    (later, earlier, *_), _ = await rows(shop)
+    assert ("offset: 2" in later, "steps" in later, "In 2 steps" in earlier) == (True, False, True)
+
+
+async def test_the_pages_show_each_change_once_while_new_ones_arrive(shop, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(audit_rows, "PAGE_ROWS", 3)
+    for number in range(7):
+        await shop.bus.create_topic(f"t{number}")
+    seen, address = [], "/cluster/audit"
+    while address:
+        found, address = await rows(shop, address)
+        assert len(found) <= 3
+        seen += re.findall(r"topic:t(\d)", " ".join(found))
+        await shop.bus.create_topic(f"new{len(await shop.bus.topics())}")
+    assert seen == list("6543210")
+    assert (await shop.http.get("/cluster/audit?after=nonsense")).status_code == 400
+
+
+async def test_a_filter_by_who_acted_goes_on_behind_what_one_page_may_read(shop, monkeypatch):  # noqa: F811
+    real = shop.bus.changes
+
+    async def by_two_people(*args, **options):
+        found = await real(*args, **options)
+        return [replace(it, who="ada" if it.name == "orders" else "bob") for it in found]
+
+    monkeypatch.setattr(shop.bus, "changes", by_two_people)
+    monkeypatch.setattr(audit_rows, "_STEP", 2)
+    monkeypatch.setattr(audit_rows, "_MAX_CALLS", 2)
+    nothing, older = await rows(shop, "/cluster/audit?who=ada")
+    (row,), end = await rows(shop, older)
+    assert (nothing, "ada create topic topic:orders" in row, end) == ([], True, None)
+
+
+async def test_a_cancel_has_a_row_only_if_it_cancelled_and_times_can_be_read(shop):  # noqa: F811
+    await shop.bus.create_token("shop", expires="1d")
+    for _ in range(2):
+        await shop.bus.cancel_delayed("orders", "cart", audit=True)
+    (cancel, token, *_), _ = await rows(shop)
+    assert "name: cart due_at: 2020-01-01T01:00:00Z" in cancel
+    assert "expires_at: 2020-01-02T00:00:00Z" in token
