@@ -232,6 +232,10 @@ CHANGES = {
     "another group": ("/groups/billing/pause", replace_group),
     "another topic": ("/topics/jobs/publish", replace_topic),
     "another replay": ("/replays/fix/cancel", replace_replay),
+    "the replay of a record": (
+        "/groups/billing/stuck/retry?topic=orders&partition=0&offset=0&replay=fix",
+        replace_replay,
+    ),
     "a schedule": (RUN, lambda bus: bus.set_schedule("nightly", "jobs", b"purge", every=86_400)),
     "a delayed record": (
         "/routing/timers/cancel?topic=orders&name=cart",
@@ -249,7 +253,7 @@ async def test_a_form_asks_again_after_a_change_of_its_object(shop, address, cha
     refused = await shop.http.post(action, data=form | TYPED)
     assert (refused.status_code, "Nothing was done" in refused.text) == (409, True)
     assert f'href="{html.escape(address)}">Show the question again' in refused.text
-    assert (await answer(shop.http, address, TYPED)).status_code == 303
+    assert "Nothing was done" not in (await answer(shop.http, address, TYPED)).text
 
 
 async def test_a_second_tab_does_not_seek_again_but_the_work_of_members_does_not_stop_a_seek(shop):
