@@ -19,7 +19,7 @@ from holdfast.web.api import json_limits as counting
 from holdfast.web.api import storing
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings
-from tests.support.console import ok, refusal
+from tests.support.console import answer, hidden_fields, ok, refusal
 
 URL = "/v1/topics/t/records"
 EVENT = {"specversion": "1.0", "id": "1", "source": "/shop", "type": "paid", "partitionkey": "k"}
@@ -218,7 +218,8 @@ async def test_an_event_without_data_deletes_no_key_through_a_route(http, bus):
     await bus.publish("t", b"", "deleted")
     assert [each.value async for each in bus.replay("table", follow=True, end=2)] == [b"null", b""]
     assert [each.value for each in await stored(bus)] == [b"", b""]
-    await http.post("/topics/table/publish-again", data={"partition": 0, "offset": 0})
+    form = hidden_fields((await http.get("/topics/table/publish")).text) | {"partition": 0, "offset": 0}
+    await http.post("/topics/table/publish-again", data=form)
     copy, _, again = ok(await http.get("/v1/topics/table/records?format=cloudevents"))["records"]
     assert copy == again == EVENT | {"attempt": 5}
 
@@ -239,7 +240,7 @@ async def test_receive_says_that_the_group_is_paused(http, bus):
 
 async def test_a_form_takes_a_record_that_the_browser_makes_three_times_as_large(http, bus):
     value = "ë€ +%a€€" * 30_000
-    await http.post("/topics/t/publish", data={"step": "publish", "value": value})
+    await answer(http, "/topics/t/publish", {"step": "publish", "value": value})
     assert [each.value.decode() == value for each in await stored(bus)] == [True]
 
 
