@@ -28,7 +28,7 @@ def send_form(shop, address, **fields):
     async def send():
         app = create_app(Settings(endpoints=[]), lambda token: shop.bus._client)
         async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://localhost") as http:
-            return (await answer(http, address, fields)).status_code
+            return await answer(http, address, fields, follow_redirects=True)
 
     return shop.test._on_loop(send)
 
@@ -187,3 +187,25 @@ def test_a_page_that_could_not_look_does_not_say_that_nothing_waits(shop, monkey
     text = words(shown_page(shop, "/routing/timers"))
     assert gap in text
     assert "No delayed record waits" not in text
+
+
+@pytest.mark.parametrize(
+    ("is_paused", "typed", "rate"),
+    [(True, "", 50), (True, "120/m", 2), (False, "7", 7), (False, "none", None)],
+)
+def test_a_resume_can_change_the_rate(replayed, is_paused, typed, rate):
+    if is_paused:
+        replayed.bus.pause_replay("fix")
+    assert send_form(replayed, "/replays/fix/resume", rate="0").status_code == 400
+    send_form(replayed, "/replays/fix/resume", rate=typed)
+    replay = replayed.bus.replay_info("fix")
+    assert (replay.state, replay.rate) == ("running", rate)
+
+
+def test_the_cancel_of_a_fetched_job_advises_no_restart(shop):
+    shop.publish("jobs", 1)
+    shop.bus.receive("g", 1, wait=0)
+    address = "/groups/g/stuck/discard?topic=jobs&partition=0&offset=0&cancel=1"
+    text = words(send_form(shop, address).text)
+    assert "gives back a job that it has not begun" in text
+    assert "Restart" not in text

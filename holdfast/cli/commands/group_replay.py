@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
@@ -13,7 +12,7 @@ from holdfast.cli.framework.options import GroupTopics, Yes
 from holdfast.cli.framework.times import parse_group_position, parsing
 from holdfast.cli.output.printing import note
 from holdfast.cli.output.results import Result
-from holdfast.text.rates import parse_rate
+from holdfast.text.rates import parse_rate_limit
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -181,11 +180,5 @@ def _run(
 
 
 def _parse_rate(text: str | None) -> float | None:
-    if text is None:
-        return None
-    if text.strip().lower() in ("none", "inf"):
-        return math.inf
     with parsing("--rate"):
-        if not (rate := parse_rate(text)):
-            raise ValueError("it must be above 0; to have no limit, give 'none'")
-    return rate
+        return None if text is None else parse_rate_limit(text)
