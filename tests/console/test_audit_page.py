@@ -7,10 +7,18 @@ import html
 import re
 from dataclasses import replace
 
+import pytest
+
 from holdfast import Nack
 from holdfast.web.pages import audit_rows
-from tests.console.test_forms import shop  # noqa: F401
+from tests.console.kit import console
 from tests.support.console import words
+
+
+@pytest.fixture
+async def shop():
+    async with console() as world:
+        yield world
 
 
 async def rows(world, address="/cluster/audit"):
@@ -28,7 +36,7 @@ async def fail(bus, count, how):
         await bus.settle(nacks=[Nack(each.token, "bad", how) for each in found])
 
 
-async def test_each_redrive_has_one_row_with_all_its_records(shop, monkeypatch):  # noqa: F811
+async def test_each_redrive_has_one_row_with_all_its_records(shop, monkeypatch):
     monkeypatch.setattr(audit_rows, "_STEP", 4)
     await fail(shop.bus, 12, "reject")
     for limit in (9, 3):
@@ -41,7 +49,7 @@ async def test_each_redrive_has_one_row_with_all_its_records(shop, monkeypatch):
     assert "redrive" not in before
 
 
-async def test_the_calls_of_one_action_share_a_row_and_a_later_action_has_its_own(shop):  # noqa: F811
+async def test_the_calls_of_one_action_share_a_row_and_a_later_action_has_its_own(shop):
     await fail(shop.bus, 3, "retry")
     for offset, pause in enumerate((0, 10, 0)):
         await shop.bus.discard_record("billing", ("orders", 0, offset))
@@ -50,7 +58,7 @@ async def test_the_calls_of_one_action_share_a_row_and_a_later_action_has_its_ow
     assert ("offset: 2" in later, "steps" in later, "In 2 steps" in earlier) == (True, False, True)
 
 
-async def test_the_pages_show_each_change_once_while_new_ones_arrive(shop, monkeypatch):  # noqa: F811
+async def test_the_pages_show_each_change_once_while_new_ones_arrive(shop, monkeypatch):
     monkeypatch.setattr(audit_rows, "PAGE_ROWS", 3)
     for number in range(7):
         await shop.bus.create_topic(f"t{number}")
@@ -64,7 +72,7 @@ async def test_the_pages_show_each_change_once_while_new_ones_arrive(shop, monke
     assert (await shop.http.get("/cluster/audit?after=nonsense")).status_code == 400
 
 
-async def test_a_filter_by_who_acted_goes_on_behind_what_one_page_may_read(shop, monkeypatch):  # noqa: F811
+async def test_a_filter_by_who_acted_goes_on_behind_what_one_page_may_read(shop, monkeypatch):
     real = shop.bus.changes
 
     async def by_two_people(*args, **options):
@@ -79,7 +87,7 @@ async def test_a_filter_by_who_acted_goes_on_behind_what_one_page_may_read(shop,
     assert (nothing, "ada create topic topic:orders" in row, end) == ([], True, None)
 
 
-async def test_a_cancel_has_a_row_only_if_it_cancelled_and_times_can_be_read(shop):  # noqa: F811
+async def test_a_cancel_has_a_row_only_if_it_cancelled_and_times_can_be_read(shop):
     await shop.bus.create_token("shop", expires="1d")
     for _ in range(2):
         await shop.bus.cancel_delayed("orders", "cart", audit=True)

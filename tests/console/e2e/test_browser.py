@@ -12,6 +12,7 @@ from holdfast.chaos.browser import chromium, find_chromium
 from holdfast.chaos.console import running_console
 from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.shop import STUCK_ERROR, STUCK_KEY, running_shop
+from tests.console.e2e.browser_kit import PATIENCE_MS, expect, loaded, press, shows
 
 pytestmark = [
     pytest.mark.timeout(600),
@@ -20,13 +21,6 @@ pytestmark = [
 ]
 
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)</script>"
-PATIENCE_MS = 90_000
-
-
-def expect(locator):
-    from playwright import async_api
-
-    return async_api.expect(locator)
 
 
 async def go(page, name):
@@ -35,24 +29,6 @@ async def go(page, name):
 
 async def follow(page, name):
     await page.locator("main").get_by_role("link", name=name, exact=True).first.click()
-
-
-async def loaded(page, element):
-    """Wait for an element and then for its page's script, which runs after the elements are shown."""
-    await element.wait_for()
-    await page.wait_for_load_state()
-
-
-async def press(page, name):
-    button = page.get_by_role("button", name=name, exact=True)
-    await loaded(page, button)
-    await button.click()
-
-
-async def shows(page, *texts):
-    for text in texts:
-        await expect(page.locator("main")).to_contain_text(text, timeout=PATIENCE_MS, use_inner_text=True)
-    await page.wait_for_load_state()
 
 
 async def one_click_finds_the_stuck_key(page):

@@ -6,7 +6,7 @@ import pytest
 
 from holdfast import GroupDefinition
 from holdfast.chaos.browser import chromium, find_chromium
-from tests.console.e2e.test_browser import PATIENCE_MS, expect, press, shows
+from tests.console.e2e.browser_kit import PATIENCE_MS, expect, press, shows
 
 pytestmark = [
     pytest.mark.timeout(300),
