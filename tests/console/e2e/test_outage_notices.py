@@ -44,8 +44,7 @@ async def test_every_page_says_that_two_of_three_brokers_are_down(tmp_path):
             holdfast.connect(cluster.endpoints) as bus,
         ):
             await bus.create_topic("orders")
-            await bus.create_group("billing", holdfast.GroupDefinition(topics=["orders"]))
-            await bus.receive("billing", wait=0.1)
+            member = await bus.join("billing", holdfast.GroupDefinition(topics=["orders"])).__aenter__()
             context = await browser.new_context(base_url=str(http.base_url))
             context.set_default_timeout(PATIENCE_MS)
             overview, groups, form = [await opened(context, it) for it in ("/", "/groups", "/routing/try")]
@@ -58,6 +57,7 @@ async def test_every_page_says_that_two_of_three_brokers_are_down(tmp_path):
             leader = (await bus.cluster_health()).leader_id
             for node_id in [leader, min(cluster.brokers.keys() - {leader})]:
                 cluster.brokers[node_id].kill()
+            await member.link.stop()  # An orderly leave would wait for a leader.
             for page in overview, groups, form:
                 await says(page, "#outage", "The cluster has no leader, and 1 of 3 brokers answers")
                 assert await page.evaluate(GREEN) == 0
