@@ -145,6 +145,7 @@ def test_a_group_for_programs(capsys: pytest.CaptureFixture[str]) -> None:
         "retrying": 0,
         "owner": None,
         "fence": 0,
+        "restart_index": 0,
     }
     assert (found["generation"], found["implicit"]) == (812, True)
 
