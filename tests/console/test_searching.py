@@ -7,20 +7,15 @@ import random
 import re
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
 
-import httpx
 import pytest
 
-import holdfast
 from holdfast.errors import UnavailableError
 from holdfast.records import partition_for
-from holdfast.testing import TestBus
-from holdfast.web.app import create_app
 from holdfast.web.pages import reading, routing, searching
 from holdfast.web.pages.forms import Fields
 from holdfast.web.pages.search_query import Query
-from holdfast.web.settings import Settings
+from tests.console.kit import console
 from tests.support.console import events, words
 
 
@@ -29,19 +24,12 @@ async def site(monkeypatch):
     monkeypatch.setattr(searching, "MAX_MATCHES", 4)
     monkeypatch.setattr(searching, "TAIL_SECONDS", 0)
     monkeypatch.setattr(searching, "TAIL_SEARCH_SECONDS", 600)
-    bus = holdfast.connect("broker.invalid:7450")
-    transport = httpx.ASGITransport(create_app(Settings(endpoints=[]), lambda token: bus))
-    async with (
-        TestBus(bus, start="2020-01-01T00:00Z") as test,
-        bus,
-        httpx.AsyncClient(transport=transport) as http,
-    ):
-        await bus.create_topic("orders", partitions=1)
-        yield SimpleNamespace(test=test, bus=bus, http=http)
+    async with console() as world:
+        yield world
 
 
 async def get(site, path, status=200, **query):
-    response = await site.http.get(f"http://localhost{path}", params=query)
+    response = await site.http.get(path, params=query)
     assert response.status_code == status, words(response.text)
     return response.text
 
@@ -140,6 +128,11 @@ async def test_a_saved_search_brings_back_its_pages_and_goes_on_from_there(site,
     last = await search(site, "wide", resume=third[-1]["id"], **window)
     assert len(set(places(str(saved + third + last)))) == 16
     assert said(last) == "The search is complete. 16 of 16 records matched."
+
+
+async def test_a_saved_search_has_a_limit_too(site):
+    await site.bus.publish_many("orders", [b"x"] * 300)
+    assert said(await search(site, reached="0:250")).endswith("at its limit. 200 of 200 records matched.")
 
 
 @pytest.mark.parametrize("cursor", ["0", "0:1~2", "0:1~1~1~1~1~x", "~"])
