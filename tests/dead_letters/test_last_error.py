@@ -228,7 +228,7 @@ def test_a_slow_count_shows_its_progress_and_then_its_result(shop, monkeypatch, 
     monkeypatch.setattr(slow_pages, "_PATIENCE_SECONDS", 0)
     fail(shop, MIXED, "reject")
     page = shown_page(shop, f"/dead-letters/{topic}")
-    assert re.search(f"Counting: \\d+ so far.*{end}", words(page))
+    assert re.search(f"counted so far: \\d+.*{end}", words(page))
     assert page.count("<main") == page.count("</main>") == 1
 
 

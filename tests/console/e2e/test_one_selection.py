@@ -10,6 +10,7 @@ import pytest
 
 from holdfast import DeadLetterFilter, ParkRecord, RejectRecord, Retry, RetryLater
 from holdfast.chaos.browser import chromium, find_chromium
+from holdfast.web.pages import dead_letters, slow_pages
 
 pytestmark = [
     pytest.mark.timeout(300),
@@ -133,3 +134,24 @@ async def test_a_handler_gets_what_the_questions_have_shown(bus, http, topic):
     finally:
         bus.stop()
         await running
+
+
+async def test_a_slow_count_shows_only_its_latest_step_and_then_only_its_result(http, topic, monkeypatch):
+    count, may_end = dead_letters.count_letters, asyncio.Event()
+
+    async def slow_count(bus, name, chosen, on_progress):
+        on_progress(1_234)
+        await may_end.wait()
+        return await count(bus, name, chosen, on_progress)
+
+    monkeypatch.setattr(dead_letters, "count_letters", slow_count)
+    monkeypatch.setattr(slow_pages, "_PATIENCE_SECONDS", 0)
+    async with chromium() as browser:
+        page = await browser.new_page(base_url=str(http.base_url))
+        page.set_default_timeout(90_000)
+        await page.goto(f"/dead-letters/{topic}", wait_until="commit")
+        await page.locator(".counting").nth(1).wait_for(state="attached")
+        assert (await page.locator("main").inner_text()).count("so far: 1,234") == 1
+        may_end.set()
+        await page.get_by_text("No dead letter waits").wait_for()
+        assert "so far" not in await page.locator("main").inner_text()
