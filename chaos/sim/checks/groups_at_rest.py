@@ -13,7 +13,7 @@ from holdfast.cluster.delivery.log.lag import LagReader
 from holdfast.cluster.state.group_view import effective_definition
 from holdfast.headers import REDRIVE_COUNT, REDRIVE_OFFSET, REDRIVE_PARTITION, REDRIVE_TOPIC
 from holdfast.records import decode_batch
-from holdfast.storage import acks, bits, flow_keys, groups, partitions, retries, topics
+from holdfast.storage import acks, bits, flow_homes, groups, partitions, retries, topics
 from holdfast.storage.port import Reader
 
 
@@ -32,7 +32,7 @@ def read_group(cluster: SimCluster, work: Work) -> Iterator[FlowAtRest | LagRead
             for at in list(groups.offsets(reader, group)):
                 if at.topic_id not in names:
                     continue
-                flow = flow_keys.flow_key(group, at.topic_id, at.partition)
+                flow = flow_homes.rows_key(reader, group, at.topic_id, at.partition)
                 yield FlowAtRest(
                     node=node.node_id,
                     group=group,

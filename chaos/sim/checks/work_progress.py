@@ -8,7 +8,7 @@ from holdfast.chaos.sim.checks.groups_at_rest import settled_ranges
 from holdfast.chaos.sim.clients.workers import Work
 from holdfast.chaos.sim.cluster import SimNode
 from holdfast.chaos.sim.services import Front
-from holdfast.storage import flow_keys, groups, partitions, retries, topics
+from holdfast.storage import flow_homes, groups, partitions, retries, topics
 from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader
 
@@ -62,7 +62,7 @@ class WorkProgress:
             end = state.next_offset
             # What was trimmed counts as settled.
             floor = max(groups.committed(reader, self.group, topic.id, number) or 0, state.start_offset)
-            flow = flow_keys.flow_key(self.group, topic.id, number)
+            flow = flow_homes.rows_key(reader, self.group, topic.id, number)
             settled = [(max(at, floor), stop) for at, stop in settled_ranges(reader, flow) if stop > floor]
             waiting = {offset: row for offset, row in retries.scan(reader, flow) if offset >= floor}
             parked = sum(row.state is retries.State.PARKED_FOR_GOOD for row in waiting.values())
