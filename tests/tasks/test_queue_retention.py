@@ -49,12 +49,25 @@ def test_finished_tasks_go_after_14_days_and_waiting_ones_stay(world, caplog):
     assert tasks_in(test) == []
 
 
-def test_a_queue_with_another_dead_letter_topic_keeps_its_tasks(commands):
-    TaskQueues(QueueOptions(prefix="celery."), commands.bus).put("mail", "waits")
+@pytest.mark.parametrize(
+    ("prefix", "changes", "deletes_letters"),
+    [
+        ("celery.", "--dead-letter failures --max-unacked 100", True),
+        ("tasks.", "--dead-letter failures --max-unacked 100", True),
+        ("shop-", "--dead-letter failures --max-unacked 100", False),
+        ("shop-", "--dead-letter failures", True),
+        ("shop-", "--max-unacked 100", True),
+    ],
+)
+def test_a_queue_with_other_settings_keeps_its_tasks(commands, prefix, changes, deletes_letters):
+    TaskQueues(QueueOptions(prefix=prefix), commands.bus).put("mail", "waits")
     commands.bus.create_topic("failures")
-    commands("group update celery.mail --dead-letter failures")
+    commands(f"group update {prefix}mail {changes}")
+    if deletes_letters:
+        commands.bus.delete_topic(f"{prefix}dead")
     commands.test.advance("15d")
-    assert tasks_in(commands.test) == ["waits"]
+    assert tasks_in(commands.test, f"{prefix}mail") == ["waits"]
+    assert "retention" not in commands(f"group pause {prefix}mail").err
 
 
 def test_doctor_names_a_parked_task_that_keeps_the_finished_ones(commands):
@@ -93,22 +106,23 @@ def test_a_chosen_retention_also_removes_waiting_tasks(world, retention):
         pytest.param({"retention_size": "1GiB"}, "tasks.mail", {}, False, id="a chosen size"),
         pytest.param({}, "tasks.audit", {}, False, id="another group"),
         pytest.param({}, "tasks.mail", {"ordering": "key"}, False, id="an ordered group"),
-        pytest.param({}, "tasks.mail", {"dead_letter": None}, False, id="no dead letters"),
-        pytest.param({}, "tasks.mail", {"dead_letter": "shop.dead"}, False, id="another prefix"),
+        pytest.param({}, "tasks.mail", {"dead_letter": None}, True, id="no dead letters"),
+        pytest.param({"name": "mail"}, "mail", {"dead_letter": "shop.dead"}, False, id="no prefix"),
     ],
 )
 async def test_the_brokers_recognise_a_queue_that_nobody_uses(limits, group, changes, is_kept):
     bus = holdfast.connect("broker.invalid:7450")
     async with TestBus(bus) as test, bus:
-        await bus.create_topic("tasks.mail", partitions=1, **{"retention": "14d"} | limits)
+        settings = {"name": "tasks.mail", "retention": "14d"} | limits
+        topic = (await bus.create_topic(partitions=1, **settings)).name
         for dead in ("tasks.dead", "shop.dead"):
             await bus.create_topic(dead)
         options = {"ordering": "none", "dead_letter": "tasks.dead"} | changes
-        await bus.create_group(group, GroupDefinition(topics=["tasks.mail"], **options))
-        await bus.publish("tasks.mail", "waits")
+        await bus.create_group(group, GroupDefinition(topics=[topic], **options))
+        await bus.publish(topic, "waits")
         for time in ("8d", "2m"):
             await test.advance(time)
             risks = (await bus.summary(failures_only=True)).retention_risks
         warnings = await pause_warnings(bus, await bus.group(group))
         await test.advance("7d")
-        assert (bool(tasks_in(test, "tasks.mail")), not risks, not warnings) == (is_kept,) * 3
+        assert (bool(tasks_in(test, topic)), not risks, not warnings) == (is_kept,) * 3
