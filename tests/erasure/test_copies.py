@@ -108,6 +108,38 @@ def test_a_letter_of_a_letter_of_unknown_origin_stays_and_is_named(shop, end):
     assert stored(shop, "deader") == ["people bob", "ships bob"]
 
 
+def test_a_kept_letter_of_a_letter_outlasts_the_erase_of_another_topic(shop):
+    reject_all(shop.bus, "review", "dead", "deader")
+    shop.bus.erase("people", "ada", keep_in="deader")
+    assert "may remain in deader" in shop("erase ada --topic ships --yes", status=1).err
+    assert "people ada" in stored(shop, "deader")
+
+
+def test_a_repeat_without_keep_in_removes_the_kept_letter_of_a_letter(shop):
+    reject_all(shop.bus, "review", "dead", "deader")
+    shop.bus.erase("people", "ada", keep_in="deader")
+    shop.bus.erase("ships", "bob", keep_in="deader")
+    shop.bus.erase("people", "ada")
+    assert stored(shop, "deader") == OTHERS
+
+
+def test_it_asks_about_the_routes_behind_a_redrive_to_another_topic(shop):
+    shop.bus.create_topic("again")
+    shop.bus.redrive_dead_letters("dead", to="again")
+    route(shop, "again", "history")
+    with pytest.raises(FailedPreconditionError, match="routes have copied records to history, so nothing"):
+        shop.bus.erase("people", "ada")
+    shop("erase ada --topic people --topic history --yes")
+    assert "people ada" not in stored(shop, "history")
+
+
+def test_a_plain_redrive_raises_no_question_about_the_routes_of_other_topics(shop):
+    route(shop, "ships", "fleet")
+    shop.bus.redrive_dead_letters("dead")
+    shop.bus.erase("people", "ada")
+    assert stored(shop, "fleet") == ["ships ada", "ships bob"]
+
+
 def test_the_copies_of_a_redrive_to_another_topic_go_too_and_so_do_their_letters(shop):
     shop.bus.create_topic("again")
     shop.bus.publish("again", "note ada", key="ada")
