@@ -13,6 +13,7 @@ from holdfast.storage import deleted_groups
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings
 from tests.apply.kit import apply
+from tests.filters.levels import set_level
 from tests.support.advice import printed_commands
 
 REFUSAL = "would repeat the old records of topic 'orders' that group 'billing' has finished"
@@ -208,6 +209,20 @@ async def test_the_refusal_outlasts_the_old_group(client, test, create):
     await test.advance("3d")
     with pytest.raises((FailedPreconditionError, ConfigurationError), match="'billing' finished before its"):
         await create(client, test, None)
+
+
+@pytest.mark.parametrize("create", [by_handler, by_create, by_apply])
+async def test_at_level_11_the_refusal_lasts_as_long_as_the_old_group(client, test, create):
+    set_level(test, 11)
+    await fill(client)
+    old = test.include(handler("billing", []))
+    await test.advance("2h")
+    with pytest.raises((FailedPreconditionError, ConfigurationError), match=REFUSAL):
+        await create(client, test, None)
+    test.stop(old)
+    await test.advance("1m")
+    await client.delete_group("billing")
+    await client.create_group("new", ORDERS)
 
 
 def test_the_recipe_renames_a_group_that_is_already_deleted(commands):

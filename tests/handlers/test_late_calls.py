@@ -11,6 +11,8 @@ import pytest
 from asgiref.sync import sync_to_async
 
 from holdfast import Record
+from holdfast.client.handlers.execution import executor_watch
+from holdfast.client.publishing.call_sends import CallSends
 from holdfast.testing import TestBus
 from tests.groups.recall_kit import play
 
@@ -88,6 +90,26 @@ async def test_a_key_waits_for_the_thread_of_an_async_handler(way):
         while len(writes) < 4:
             await test.advance(10)
     assert writes == ["other", "old", "old", "new"]
+
+
+def test_the_workers_of_a_uvloop_share_one_watch_which_leaves_other_work_alone(monkeypatch):
+    call, is_late = CallSends.__new__(CallSends), threading.Event()
+
+    async def main():
+        loop = asyncio.get_running_loop()
+        watch = executor_watch.watch_executors(loop)
+        assert executor_watch.watch_executors(loop) is watch
+        with monkeypatch.context() as patch:
+            patch.setattr(executor_watch, "sends_of_call", lambda: call)
+            waiting = asyncio.create_task(asyncio.to_thread(is_late.wait, 20))
+            await asyncio.sleep(0)
+        assert len(watch.unfinished(call)) == 1
+        is_late.set()
+        assert await waiting
+        assert watch.unfinished(call) == []
+        assert await asyncio.to_thread(sum, [1, 2]) == 3
+
+    pytest.importorskip("uvloop").run(main())
 
 
 @pytest.mark.parametrize("ordering", ["none", "key"])
