@@ -221,6 +221,19 @@ async def test_a_rollback_brings_the_filter_back(deploys, monkeypatch, is_last_r
     assert deploys.old + deploys.new == ["eu"] * 4
 
 
+async def test_a_crash_of_the_new_workers_after_an_old_one_has_returned_is_no_rollback(deploys):
+    await deploys.stop(await deploys.start(EU))
+    new = await deploys.start()
+    old = await deploys.start(EU)
+    deploys.test.kill(new)
+    await deploys.publish()
+    await deploys.test.advance(200)
+    assert (await deploys.bus.diagnose_group("g")).bottleneck == "ending filter"
+    await deploys.start()
+    await deploys.stop(old)
+    assert (deploys.new.count("us"), "us" in deploys.old) == (4, False)
+
+
 async def test_the_filter_of_an_operator_stays_even_if_a_handler_has_named_it(deploys, caplog):
     await deploys.bus.create_group("g", GroupDefinition(topics="orders", where=EU))
     await deploys.stop(await deploys.start(EU))
@@ -312,5 +325,24 @@ def test_a_deploy_on_three_brokers():
             await asyncio.sleep(3)
             assert (old, new) == ([], ["us"] * 4)
         assert (await bus.group("g")).definition.where is None
+
+    play(story)
+
+
+def test_a_rolling_rollback_on_three_brokers_needs_no_command():
+    async def story(bus, worker):
+        async with worker("a", where=EU):
+            await asyncio.sleep(10)
+        new_worker = worker("a")
+        await new_worker.__aenter__()
+        await asyncio.sleep(10)
+        assert (await bus.group("g")).definition.where is None
+        async with worker("a", where=EU) as old:
+            await asyncio.sleep(10)
+            await new_worker.__aexit__(None, None, None)
+            for region in ("us", "eu"):
+                await bus.publish("a", region, key="k", headers={"region": region})
+            await asyncio.sleep(70)
+            assert old == ["eu"]
 
     play(story)
