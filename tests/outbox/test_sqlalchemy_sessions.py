@@ -173,6 +173,18 @@ def test_a_record_may_have_no_key_beside_new_objects(engine):
         assert len(db.scalars(BODIES).all()) == 3
 
 
+def test_a_wrapper_passes_a_key_of_none_through_beside_new_objects(engine):
+    def emit(db, user, key=None):
+        db.add(Order())
+        outbox.put(db, "orders", {"by": user.id}, key=key, idempotency_key=f"order of {user.id}")
+        db.add(Order())
+        outbox.put_many(db, "orders", [{"by": user.id}], [key])
+
+    with Session(engine) as db:
+        emit(db, Order(id=7))
+        assert len(db.scalars(BODIES).all()) == 2
+
+
 async def test_an_asynchronous_session_refuses_a_missing_id_too():
     engine = create_async_engine("sqlite+aiosqlite://")
     async with async_sessionmaker(engine)() as db:
