@@ -179,6 +179,16 @@ def test_a_reloaded_module_replaces_its_handlers(bus, tmp_path, monkeypatch):
     assert list(bus.handlers) == [module.bill]
 
 
+def test_a_script_that_a_console_runs_again_replaces_its_handlers(bus):
+    code = "@bus.subscriber('t', group='g')\ndef bill(order: dict): ...\n"
+    console = {"bus": bus, "__name__": "__main__", "__file__": "script.py"}
+    for _ in range(2):
+        exec(compile(code, "script.py", "exec"), console)
+    assert list(bus.handlers) == [console["bill"]]
+    with pytest.raises(GroupConflictError, match="two functions of the name"):
+        exec(compile(code * 2, "script.py", "exec"), console)
+
+
 def test_unnamed_handlers_of_a_notebook_replace_each_other_only_for_the_same_records(bus, caplog):
     notebook = {"bus": bus, "Paid": Paid, "Cancelled": Cancelled, "__name__": "__main__"}
     for kind in ("Paid", "Cancelled", "Paid"):
