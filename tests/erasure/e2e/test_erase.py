@@ -98,9 +98,12 @@ async def test_the_audit_topic_has_the_hash_of_every_key_and_no_key():
         assert (await bus.erase("orders", keys)).records == 0
         trail = bus.records("holdfast.audit")
     told = [json.loads(record.value) for record in trail]
-    assert {(each["action"], each["target"]) for each in told} == {("erase", "topic:orders")}
-    hashes = [found for each in told for found in each["details"]["key_sha256"]]
-    assert hashes == sorted(hashlib.sha256(key.encode()).hexdigest() for key in keys)
+    assert [each["action"] for each in told] == 3 * ["erase: started"] + 4 * ["erase"]
+    assert {each["target"] for each in told} == {"topic:orders"}
+    wanted = sorted(hashlib.sha256(key.encode()).hexdigest() for key in keys)
+    assert [found for each in told[3:] for found in each["details"]["key_sha256"]] == wanted
+    # The fourth record begins the erase. A leader that dies then has left every hash in the trail.
+    assert sorted(found for each in told[:4] for found in each["details"]["key_sha256"]) == wanted
     assert not any(KEY.encode() in record.key + record.value for record in trail)
 
 
