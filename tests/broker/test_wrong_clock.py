@@ -9,7 +9,7 @@ import pytest
 
 from holdfast import GroupDefinition
 from holdfast.cluster.levels import LATEST
-from holdfast.errors import FailedPreconditionError
+from holdfast.errors import FailedPreconditionError, HoldfastError
 from holdfast.rpc.settings import Maintenance
 from tests.support.sim_stage import OPTIONS, Stage
 
@@ -119,6 +119,15 @@ def test_rewinding_holds_under_the_next_leader_and_frees_retries(stage):
         await asyncio.sleep(3)
         assert await values(bus, "short") == []
         assert await values(bus, "week") == [b"from before", b"during", b"probe", b"probe", b"probe"]
+
+    play(stage, story)
+
+
+def test_a_rewind_that_times_out_says_what_is_left(stage):
+    async def story(bus):
+        await bus.create_topic("wide", partitions=1_024)
+        with pytest.raises(HoldfastError, match="From feature level 12 on, the leader finishes"):
+            await bus.rewind_clock(timeout=0.005)
 
     play(stage, story)
 

@@ -6,6 +6,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.log.lag import LagReader
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.cluster.state.retention import plan_trims
+from holdfast.cluster.state.rewind import plan_rewind
 from holdfast.storage import idempotency, partitions, producers
 from holdfast.storage.retries import NEVER_US
 from holdfast.v1 import log_pb2
@@ -90,6 +91,32 @@ def test_retries_keys_and_producers_return_and_a_repeat_changes_nothing():
     before = replica.dump()
     rewind(replica)
     assert replica.dump() == before
+
+
+def test_the_leader_and_the_caller_share_the_steps_from_the_stored_place():
+    replica = Replica(STEPS)
+    replica.topic("t", 12)
+    assert plan_rewind(replica.w) is None
+    second = replica.do(step()).next_rewind
+    planned = plan_rewind(replica.w)
+    assert planned.rewind_clock == second
+    third, fourth = (replica.do(encode_op(planned)).next_rewind for _ in range(2))
+    assert second.start < third.start < fourth.start
+    assert replica.do(step()).next_rewind == second, "a new rewind must look at all rows again"
+    while replica.do(encode_op(planned)).more:
+        pass
+    assert plan_rewind(replica.w) is None
+
+
+def test_a_rewind_goes_on_when_the_level_rises_between_its_steps():
+    replica = Replica(STEPS, level=11)
+    replica.topic("t", 12)
+    second = replica.do(step()).next_rewind
+    assert plan_rewind(replica.w) is None
+    replica.follow(12)
+    third = replica.do(step(start=second.start)).next_rewind
+    assert third.start > second.start
+    assert plan_rewind(replica.w).rewind_clock == third
 
 
 def test_it_needs_level_4_and_a_step_that_exists():
