@@ -50,6 +50,7 @@ from holdfast.chaos.sim.sabotage import NONE, Sabotage
 from holdfast.chaos.sim.scenarios.cold_data import ColdData
 from holdfast.chaos.sim.scenarios.copies import Copies
 from holdfast.chaos.sim.scenarios.diverged import Diverged
+from holdfast.chaos.sim.scenarios.interruptions import Interruptions
 from holdfast.chaos.sim.scenarios.lost_disks import LostDisks
 from holdfast.chaos.sim.scenarios.restores import Restores
 from holdfast.chaos.sim.scenarios.rollbacks import Rollbacks
@@ -100,6 +101,7 @@ _SCENARIOS: dict[str, type[Scenario]] = {
     "cold_data": ColdData,
     "copies": Copies,
     "diverged": Diverged,
+    "interruptions": Interruptions,
     "lost_disks": LostDisks,
     "restores": Restores,
     "rollbacks": Rollbacks,

@@ -33,6 +33,7 @@ from holdfast.chaos.sim.bugs import (
     erasure_bugs,
     fast_path_bugs,
     handler_bugs,
+    interruption_bugs,
     load_bugs,
     loading_bugs,
     member_bugs,
@@ -371,6 +372,7 @@ SABOTAGES: dict[str, Sabotage] = {
                 *divergence_bugs.PLANTED,
                 *fast_path_bugs.PLANTED,
                 *loading_bugs.PLANTED,
+                *interruption_bugs.PLANTED,
             )
         ),
     )

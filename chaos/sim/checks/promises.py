@@ -67,6 +67,9 @@ PROMISES: dict[str, str] = {
     "diverged-leads": "A diverged broker stops leading at once, and is never elected.",
     "diverged-serves": "A diverged broker serves no records, also after a restart.",
     "cure-fails": "A diverged broker names a cure, after which topics and groups have every record.",
+    # With an interrupted operation of several entries.
+    "half-done": "No state between an operation's entries loses a record, or runs a finished or parked one.",
+    "operation-stuck": "An interrupted operation ends by itself or when it is repeated, and leaves no rows.",
     # With an archive.
     "archive-unreadable": "The object of every committed chunk is in the store, and is intact.",
     "archive-stuck": "Records that are due are archived once the faults have ended.",

@@ -88,6 +88,7 @@ SCENARIOS: dict[str, tuple[str, ...]] = {
     "slow_leader": (),
     "slow_disks": (),
     "diverged": (),
+    "interruptions": (),
 }
 
 #: Clients draw more choices in each edition. A saved plan keeps its edition, and so repeats its run.

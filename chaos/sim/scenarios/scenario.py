@@ -22,6 +22,8 @@ from holdfast.cluster.state.machine import StateMachine
 class Scenario:
     """Holds a cluster with services, not started yet, and watches its nodes; subclasses write ``execute``."""
 
+    machine: type[StateMachine] = StateMachine
+
     def __init__(self, plan: Plan, sabotage: Sabotage) -> None:
         self.plan = plan
         self.cluster = cluster = SimCluster(
@@ -29,7 +31,7 @@ class Scenario:
             seed=plan.seed,
             settings=plan.engine_settings,
             cures=sabotage.cures,
-            machine=StateMachine,
+            machine=self.machine,
             start=False,
             spares=plan.spares or 0,
         )
