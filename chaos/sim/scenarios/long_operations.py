@@ -188,7 +188,8 @@ class _DiscardAll(_RetryAll):
 
 
 class _Redrive(Operation):
-    kinds, due, failure = ("transact",), _FAILED, Nack("", "failed", "reject")
+    kinds: tuple[str, ...] = ("transact",)
+    due, failure = _FAILED, Nack("", "failed", "reject")
 
     @property
     def _dead(self) -> str:
