@@ -29,7 +29,7 @@ INTERNALS = {
     "GroupDefinition": "both_ends_in_words fate_of_filter_errors",
     "Handler": "parts redefines shapes",
     "Table": "progress",
-    "VirtualClock": "due polling sleeps wall_us",
+    "VirtualClock": "due polling sleeps waiting wall_us",
     "change_topic": "*_ms *_bytes",
     "create_topic": "*_ms *_bytes",
     "subscribe": "initial",
