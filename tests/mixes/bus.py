@@ -36,6 +36,9 @@ class WatchedBus(TestBus):
         if history.mix.has("tiny_steps"):
             self._broker.settings = replace(self._broker.settings, retries_per_step=1, step_pause=STEP_PAUSE)
             self._broker.restart()
+        if history.mix.has("small_table"):
+            self._broker._limits = replace(self._broker._limits, max_retries=2, max_groups=2)
+            self._broker.restart()
         self._history = history
         self._order = random.Random(history.mix.seed).choice(("live first", "replays first", "changing"))
         self._watch()

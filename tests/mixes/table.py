@@ -122,6 +122,8 @@ KINDS = {
     "filter_error": flag("where"),
 }
 
+_PASSING = ("keyless", "flaky", "postponed")
+
 #: These actions must fall into a slow load. The values are their names in ``GroupLoads.counts``.
 IN_LOADS = {
     "pause_group": "pause",
@@ -141,6 +143,8 @@ VARIANTS = {
     "leader_dies": one_of("before", "after", needs=("pause_group recall",)),
     # Each load of the group takes many steps, and the leader is killed just before each action of `IN_LOADS`.
     "tiny_steps": flag("parked", " ".join(IN_LOADS), excludes=_UNLEASED),
+    # Two retries stop the whole group. So no record may fail for ever, or the others would rightly starve.
+    "small_table": flag("flaky", excludes=" ".join([_UNLEASED, *(it for it in KINDS if it not in _PASSING)])),
 }
 
 #: These are the client's actions on groups, and faults of workers and brokers. ``actions.py`` has each.

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from holdfast.chaos.drills.variables import read_number
 
-#: The cluster allows a million retries, and the drill needs a few beside those of the large group.
-_MOST_RECORDS = 990_000
+#: One group may have 909,000 retries, or a few less beside those of the drill's other groups.
+_MOST_RECORDS = 900_000
 #: The metrics show 1,000 partitions, which must include those of all the drill's groups.
 _MOST_PARTITIONS = 400
 #: This is the highest ``max_retrying``.

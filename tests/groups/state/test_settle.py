@@ -12,6 +12,7 @@ import pytest
 
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.group_definition import Definition, backoff_ms
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.state.events import OperationRefused
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.errors import StorageError, StorageFullError
@@ -54,9 +55,9 @@ from tests.support.settle_kit import (
 T, DEAD = 1, 2
 
 
-def make(records: int = 100, limits: StateLimits | None = None, **retry: int) -> Replica:
+def make(records: int = 100, limits: StateLimits | None = None, level: int = LATEST, **retry: int) -> Replica:
     """Topic 1 with two partitions of so many records, the dead-letter topic 2, group g."""
-    replica = Replica(limits)
+    replica = Replica(limits, level=level)
     assert replica.topic("t", 2) == T
     assert replica.topic("dead", 2) == DEAD
     if records:
@@ -740,8 +741,14 @@ def test_dead_letters_of_one_operation_are_bounded_but_for_a_single_one() -> Non
     replica.do(settle("g", one, dead=[large], blob=b"x" * 1000))
 
 
-def test_a_record_stays_unchanged_at_the_limit_of_retry_rows() -> None:
-    replica = bounded(max_retries=2)
+def test_a_failure_is_stored_beyond_the_limit_of_retry_rows() -> None:
+    replica = bounded(max_retries=1)
+    result = replica.do(settle("g", flow(retries=[item(1), item(2)])))
+    assert states(result) == [(1, 1, WAITING), (2, 1, WAITING)]
+
+
+def test_a_record_stays_unchanged_at_the_limit_of_retry_rows_at_level_11() -> None:
+    replica = make(limits=StateLimits(max_retries=2), level=11)
     replica.do(settle("g", flow(retries=[item(1)])))
     result = replica.do(settle("g", flow(offsets=[9], retries=[item(2), item(3), item(1), item(4, PARK)])))
     assert states(result) == [(2, 1, WAITING), (3, 0, NONE), (1, 2, WAITING), (4, 0, NONE)]
