@@ -70,6 +70,7 @@ if TYPE_CHECKING:
         TopicMissing,
         Welcomed,
     )
+    from holdfast.client.model.failed_counts import ResolvedRecords, RestoredCount
     from holdfast.client.model.failed_places import FailedPlaces
     from holdfast.client.model.group_diagnosis import GroupDiagnosis, PartitionStop
     from holdfast.client.model.groups import (
@@ -164,6 +165,7 @@ _HOMES = {
         "Summary",
         "TopicSummary",
     ),
+    "client.model.failed_counts": ("ResolvedRecords", "RestoredCount"),
     "client.model.failed_places": ("FailedPlaces",),
     "client.model.group_diagnosis": ("GroupDiagnosis", "PartitionStop"),
     "client.model.groups": (
@@ -311,6 +313,8 @@ __all__ = [
     "RejectRecord",
     "ReplayInfo",
     "Resolved",
+    "ResolvedRecords",
+    "RestoredCount",
     "Retry",
     "RetryLater",
     "RetryingRecord",

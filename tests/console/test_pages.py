@@ -22,8 +22,10 @@ import holdfast
 from holdfast import Breaker, GroupDefinition, Nack, Retry
 from holdfast.cli.app import app as command_line
 from holdfast.client.model.error_text import with_traceback
+from holdfast.client.transport.connection import Connection
 from holdfast.errors import UnavailableError
 from holdfast.testing import TestBus
+from holdfast.v1.methods import Groups
 from holdfast.web.app import create_app
 from holdfast.web.settings import Settings
 from tests.support.console import answer, events, hidden_fields, words
@@ -390,6 +392,28 @@ async def test_a_parked_record_is_discarded_after_a_question(shop):
     for page, done in zip(pages, ("discarded", "unchanged"), strict=True):
         response = await shop.http.post("/groups/billing/parked", data=hidden_fields(page))
         assert response.headers["location"] == f"/groups/billing?done={done}"
+
+
+@pytest.mark.parametrize(
+    ("address", "query", "said"),
+    [
+        ("parked", {"topic": "orders", "partition": 0, "offset": 0, "discard": 1}, "An answer was lost"),
+        ("errors/discard", {"last_error": "wait"}, "The action took at least 0 records."),
+    ],
+)
+async def test_an_action_whose_answer_was_lost_says_so(shop, monkeypatch, address, query, said):
+    await handle(shop, [lambda record: record.park(error="wait")])
+    page, call = await get(shop, f"/groups/billing/{address}", **query), Connection.call
+
+    async def twice(self, method, request, timeout=None, tries=None, **options):
+        if method in (Groups.Restore, Groups.ResolveRecord):
+            await call(self, method, request, timeout)
+            tries.uncertain = True
+        return await call(self, method, request, timeout, tries, **options)
+
+    monkeypatch.setattr(Connection, "call", twice)
+    response = await shop.http.post(f"/groups/billing/{address}", data=hidden_fields(page))
+    assert said in words((await shop.http.get(response.headers["location"])).text)
 
 
 async def test_each_button_of_a_stuck_record_does_what_it_says(shop):

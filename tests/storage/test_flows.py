@@ -108,6 +108,16 @@ def test_the_head_of_a_retry_row_has_its_numbers(row, width):
     assert head.last_error == row.last_error or not row.losses
 
 
+@pytest.mark.parametrize("width", [0, 4])
+@pytest.mark.parametrize("traceback", ["", "line 1"])
+def test_a_retry_row_keeps_the_time_of_a_failure_without_a_text(width, traceback):
+    row = retries.RetryRow(2, 1, retries.State.SUSPECT, 9, 1, 0, ((2, "down"),), traceback, width, True, 7)
+    w = MemoryStore().writer()
+    retries.write(w, b"f", 3, row)
+    assert (retries.read(w, b"f", 3), row.last_failed_us) == (row, 7)
+    assert retries.read_head(w, b"f", 3).width == width
+
+
 def test_counts_of_a_retry_stay_within_their_field() -> None:
     w = MemoryStore().writer()
     retries.write(w, b"f", 0, retries.RetryRow(70_000, 70_000, retries.State.WAITING, 1, 1))
