@@ -25,6 +25,8 @@ NUMBERS = {
     "dead-letter discard": ("dead", "discards 3 dead letters"),
     "dead-letter redrive": ("dead", "redrives 3 dead letters"),
     "erase": ("k1 -t orders --keep-in '*'", "erases 1 record and 0 delayed records"),
+    "group dead-letter": ("billing --last-error later", "dead-letters 2 records"),
+    "group discard": ("billing --last-error later", "discards 2 records"),
     "group delete": (
         "idle",
         "leaves 7 unsettled records; a worker that creates the group again may repeat up to 3",
@@ -59,7 +61,6 @@ REASONS = {
     "auth token revoke": "it concerns no record",
     "cluster switch": "a switch loses no record; its question counts voters",
     "delayed cancel": "its argument names its one record",
-    "group discard": "its argument names its one record",
     "recover": "only the lost brokers know the lost records; it says where its log ends",
     "schedule delete": "the published records are kept",
     "schema delete": "the records are kept",
@@ -95,7 +96,7 @@ def shop(commands, monkeypatch, tmp_path):
     @test.subscriber("orders", group="billing", ordering="none", dead_letter="dead")
     async def bill(order: dict):
         if order["n"] in (1, 8):
-            raise holdfast.ParkRecord
+            raise holdfast.ParkRecord(reason="later")
         if order["n"] in (2, 3, 4):
             raise holdfast.RejectRecord("bad")
 
