@@ -164,6 +164,17 @@ class Operator:
         after = (await self._client.group(GROUP)).definition
         self._history.require(after == before, f"definition: {before} was reverted to {after}")
 
+    async def change_fair_by(self):
+        """Add or remove ``fair_by`` while a record is parked, and then restore that record."""
+        for _, place, item in await self._parked():
+            # A group without tenants refuses their default of ``max_unacked``.
+            most = self._mix.get("max_unacked", 1_000)
+            await self.change(fair_by="" if self._mix.has("fair_by") else "tenant", max_unacked=most)
+            await self._bus.advance(RESTART)
+            self._restore([item])
+            return await self._client.restore_parked(GROUP, [place])
+        return False
+
     async def relax_leases(self):
         """Raise or lift the limits of leases for a while, and then tighten them under the running calls."""
         before = (await self._client.group(GROUP)).definition

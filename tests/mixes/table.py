@@ -145,6 +145,10 @@ VARIANTS = {
     "tiny_steps": flag("parked", " ".join(IN_LOADS), excludes=_UNLEASED),
     # Two retries stop the whole group. So no record may fail for ever, or the others would rightly starve.
     "small_table": flag("flaky", excludes=" ".join([_UNLEASED, *(it for it in KINDS if it not in _PASSING)])),
+    # The first worker reads only the second topic, and the others only the first.
+    "own_topics": flag("topics", "workers", _SHARED),
+    # A retry becomes due while a backlog waits for the same limit, long after the previous retry.
+    "timed_retry": flag("tenant_concurrency tenant_rate rate_limit", _SHARED, excludes="retry=1 breaker"),
 }
 
 #: These are the client's actions on groups, and faults of workers and brokers. ``actions.py`` has each.
@@ -154,6 +158,7 @@ ACTIONS = {
     "resume_replay": flag("replay.rate"),
     "cancel_replay": flag("start_replay"),
     "put_group": flag(),
+    "change_fair_by": flag("parked", _SHARED, excludes=f"{_UNLEASED} tenant_rate tenant_concurrency"),
     "relax_leases": one_of("raised", "lifted", needs=("max_lease",)),
     "seek_group": one_of("back", "latest", "undone", "append_time"),
     "delete_group": flag(),
@@ -193,7 +198,10 @@ VALUE_EXCLUDES = {"ordering=key": _UNLEASED}
 LIMITS = ("rate_limit", "tenant_rate", "tenant_concurrency", "replay.rate")
 
 #: With one of these, every delivery may need a search. All other mixes must take the fast path.
-MAY_SEARCH = ("semantics", "max_lease", "where", "fair_by", "rate_limit", "recall=filter", "keeps=erasing")
+MAY_SEARCH = (
+    *("semantics", "max_lease", "where", "fair_by", "change_fair_by", "rate_limit"),
+    *("recall=filter", "keeps=erasing"),
+)
 
 #: Every run makes these calls, which change no delivery; see ``Operator.look``.
 IN_EVERY_RUN = (

@@ -45,6 +45,13 @@ def topics_of(mix):
     return ["t.a", "t.b"] if mix.has("topics", "patterns") else ["t.a"]
 
 
+def topics_of_worker(mix, number):
+    """Return what a worker's handler subscribes to."""
+    if mix.has("own_topics"):
+        return "t.a" if number else "t.b"
+    return "t.*" if mix.has("patterns") else topics_of(mix)
+
+
 def options_of(mix, cut, time):
     """Return the drawn options that need no worker, as ``subscriber`` and ``GroupDefinition`` take them."""
     options = {name: mix.get(name) for name in OPTIONS if mix.has(name)}
@@ -65,7 +72,8 @@ def options_of(mix, cut, time):
 class Worker:
     """Holds one member of the group. ``workers`` lists those that live, and a crash replaces this one."""
 
-    def __init__(self, bus, history, options, workers):
+    def __init__(self, bus, history, options, workers, topics):
+        self._topics = topics
         self._bus, self._history, self._options, self._workers = bus, history, options, workers
         self._assigned = set()
         self._inside_around = set()
@@ -79,7 +87,6 @@ class Worker:
             "on_replay": self._function(only_replays=True) if mix.has("on_replay=function") else "run",
         }
         given = {name: own.get(name, it) for name, it in options.items() if name not in _NOT_FOR_HANDLERS}
-        topics = "t.*" if mix.has("patterns") else topics_of(mix)
         self.name = bus.include(subscriber(topics, group=GROUP, **given)(self._function(only_replays=False)))
         # Asking for the members starts this one at once, so that it counts as a process of its own.
         assert self.name in bus.members
@@ -88,9 +95,10 @@ class Worker:
 
     def successor(self):
         """Start another worker. It names no limit or filter that would undo the operator's change."""
-        changed = (*LIMITS, *["where"] * self._history.mix.has("recall=filter"))
+        has = self._history.mix.has
+        changed = (*LIMITS, *["where"] * has("recall=filter"), *["fair_by"] * has("change_fair_by"))
         options = {name: value for name, value in self._options.items() if name not in changed}
-        return Worker(self._bus, self._history, options, self._workers)
+        return Worker(self._bus, self._history, options, self._workers, self._topics)
 
     def stop(self):
         self._workers.remove(self)

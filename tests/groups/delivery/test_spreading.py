@@ -34,13 +34,13 @@ def test_free_slots_are_filled_before_any_prefetch(ordering, calls, credits):
     assert [len(each.handed) for each in handlers] == [credits] * 3
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="a known fault: docs/reference/limits.md")
-def test_an_idle_handler_gets_keys_from_one_that_has_a_slot_for_each():
-    world, handlers = group(KEY, 2, own_topics=True, concurrency=32, credits=64)
+@pytest.mark.parametrize(("slots", "served"), [(32, 1), (8, 2)])
+def test_a_busy_handler_keeps_all_keys_only_if_it_has_a_slot_for_each(slots, served):
+    world, handlers = group(KEY, 2, own_topics=True, concurrency=slots, credits=2 * slots)
     world.publish("t", 0, *[b"%d" % (n % 16) for n in range(1_600)])
     world.run()
     finish(world, handlers)
-    assert all(each.seen for each in handlers)
+    assert sum(bool(each.seen) for each in handlers) == served
 
 
 def test_an_idle_handler_of_another_topic_does_not_limit_the_prefetch():

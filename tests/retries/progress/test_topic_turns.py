@@ -51,3 +51,43 @@ async def test_tenants_whose_rates_alternate_get_their_retries_in_each_topic():
         await bus.advance(30)
         assert len(calls) == 4
         assert min(calls.values()) >= 8, calls
+
+
+async def test_quick_retries_do_not_each_wait_for_a_hanging_retry_of_another_topic():
+    async with TestBus() as bus:
+        done, retry = [], Retry(attempts=0, initial=1, maximum=1, jitter=0)
+        for topic in ("hanging", "quick"):
+            bus.create_topic(topic, 1)
+            for _ in range(40):
+                await bus.publish(topic, b"x")
+
+        @bus.subscriber(["hanging", "quick"], group="g", ordering="none", concurrency=1, retry=retry)
+        async def handle(record: Record):
+            if record.attempt == 1:
+                raise ValueError("not yet")
+            await bus.clock.sleep(30 if record.topic == "hanging" else 0.05)
+            done.append(record.topic)
+
+        await bus.advance(65)
+        assert done.count("quick") == 40
+        assert "hanging" in done
+
+
+async def test_one_record_that_always_hangs_does_not_keep_overtaking_older_retries():
+    async with TestBus() as bus:
+        retried, retry = [], Retry(attempts=0, initial=1, maximum=1, jitter=0)
+        for topic, count in (("slow", 6), ("hanging", 1)):
+            bus.create_topic(topic, 1)
+            for _ in range(count):
+                await bus.publish(topic, b"x")
+
+        @bus.subscriber(["hanging", "slow"], group="g", ordering="none", concurrency=1, retry=retry)
+        async def handle(record: Record):
+            if record.attempt > 1:
+                retried.append(record.topic)
+                await bus.clock.sleep(30)
+            if record.attempt == 1 or record.topic == "hanging":
+                raise ValueError("no answer")
+
+        await bus.advance(7 * 30)
+        assert Counter(retried) == {"slow": 6, "hanging": 1}
