@@ -83,12 +83,17 @@ def test_a_blocked_replay_is_trouble_until_its_record_is_retried(replayed):
     assert "Nothing is stuck" not in page
     assert not re.search('class="[^"]*good', page)
     assert "ValueError: no such customer" in page
+    assert "group retries h --replay" not in page
+    for address in "/", "/groups":
+        row = re.search(r'href="/groups/h">h<.*?</tr>', shown_page(replayed, address), re.DOTALL)[0]
+        assert ("replay blocked" in row, "good" in row) == (True, False)
 
     replayed.broken.clear()
     (address,) = re.findall(r'href="([^"]*)">Retry now', page)
     send_form(replayed, html.unescape(address))
     replayed.wait(5)
     assert sorted(replayed.handled) == [0, 1, 2]
+    assert "blocked" not in shown_page(replayed, "/groups")
     assert kinds(replayed) == []
 
 
@@ -98,6 +103,7 @@ def test_a_paused_replay_is_not_called_blocked(replayed, pause):
     replayed.wait(60)
     assert kinds(replayed) == []
     assert "holds up" not in shown_page(replayed, "/groups/h")
+    assert "blocked" not in shown_page(replayed, "/groups")
 
 
 def test_the_card_of_a_replay_shows_its_arguments(replayed):
