@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import html
 import re
+import zlib
 from dataclasses import replace
 from datetime import UTC, datetime
 from urllib.parse import parse_qsl, urlsplit
@@ -15,6 +17,7 @@ from fastapi.routing import iter_route_contexts
 from holdfast import Nack
 from holdfast.errors import DeadlineExceededError, NoLeaderError, OutcomeUnknownError
 from holdfast.web.app import create_app
+from holdfast.web.pages import shown_places
 from holdfast.web.pages.sent_forms import SentForms
 from holdfast.web.settings import Settings
 from tests.console.kit import DEFINITION, browser, console
@@ -162,15 +165,38 @@ async def test_a_console_does_not_act_on_a_form_from_before_its_restart(shop):
     async with browser(create_app(Settings(endpoints=[]), lambda token: shop.bus)) as restarted:
         await restarted.get(PUBLISH)
         for fields in (form | TYPED, TYPED):
-            assert "cannot tell whether" in (await restarted.post(PUBLISH, data=fields)).text
+            page = (await restarted.post(PUBLISH, data=fields)).text
+            assert ("cannot tell whether" in page, "always to the same one" in page) == (True, True)
     assert len(shop.test.records("orders")) == 1
 
 
-async def test_a_form_whose_result_is_forgotten_does_not_act_again(shop):
-    shop.app.state.sent_forms = SentForms(limit=2)
+@pytest.mark.parametrize("bound", [{"limit": 2}, {"max_bytes": 2 * len("/topics/orders?done=published")}])
+async def test_a_form_whose_result_is_forgotten_does_not_act_again(shop, bound):
+    shop.app.state.sent_forms = SentForms(**bound)
     forms = [(await open_form(shop, PUBLISH))[1] | TYPED for _ in range(3)]
     statuses = [(await shop.http.post(PUBLISH, data=form)).status_code for form in forms * 2]
     assert (statuses, len(shop.test.records("orders"))) == ([303, 303, 303, 409, 303, 303], 3)
+
+
+async def test_a_record_that_first_fails_after_the_question_stays_also_below_the_shown_ones(shop):
+    await shop.bus.publish_many("orders", [b"x"] * 5, list("abcde"))
+    nacks = [Nack(each.token, "bad") for each in await shop.bus.receive("billing", 5, wait=0)]
+    await shop.bus.settle(nacks=nacks[1::2])
+    action, form = await open_form(shop, "/groups/billing/errors/discard?last_error=bad")
+    await shop.bus.settle(nacks=nacks[::2])
+    assert (await shop.http.post(action, data=form)).headers["location"].endswith("count=2")
+    assert [each.offset for each in await shop.bus.retries("billing")] == [0, 2, 4]
+
+
+async def test_the_places_of_a_form_are_bounded_when_it_is_shown_and_when_it_is_sent(shop, monkeypatch):
+    await make_trouble(shop)
+    address = "/groups/billing/errors/discard?last_error=bad"
+    action, form = await open_form(shop, address)
+    for gaps in (b"0," * 3_000_000 + b"0", b"9" * 19):
+        shown = base64.urlsafe_b64encode(zlib.compress(b'[["orders",0,[%b]]]' % gaps)).decode()
+        assert (await shop.http.post(action, data=form | {"shown": shown})).status_code == 400
+    monkeypatch.setattr(shown_places, "_MAX_BYTES", 10)
+    assert "3 records are too many for one form" in (await shop.http.get(address)).text
 
 
 async def replace_group(bus):
