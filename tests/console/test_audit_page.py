@@ -9,9 +9,9 @@ from dataclasses import replace
 
 import pytest
 
-from holdfast import Nack
+from holdfast import DeadLetterFilter, Nack
 from holdfast.web.pages import audit_rows
-from tests.console.kit import console
+from tests.console.kit import DEFINITION, console
 from tests.support.console import words
 
 
@@ -43,10 +43,36 @@ async def test_each_redrive_has_one_row_with_all_its_records(shop, monkeypatch):
         redrive = asyncio.ensure_future(shop.bus.redrive_dead_letters("dead", limit=limit, rate=10))
         while not redrive.done():
             await shop.test.advance(0.1)
+        await shop.test.advance(3)
     (second, first, before, *_), _ = await rows(shop)
     assert "records: 9 groups: billing In 9 steps" in first
     assert "records: 3 groups: billing In 3 steps" in second
     assert "redrive" not in before
+
+
+async def test_the_discard_of_one_error_has_one_row_for_all_partitions(shop):
+    await shop.bus.create_topic("wide", partitions=3)
+    await shop.bus.put_group("billing", replace(DEFINITION, dead_letter="wide"))
+    await fail(shop.bus, 12, "reject")
+    await shop.test.settle()
+    await shop.bus.discard_dead_letters("wide", DeadLetterFilter(last_error="bad"))
+    (row, before, *_), _ = await rows(shop)
+    assert ("records: 12 groups: billing In 3 steps" in row, "discard" in before) == (True, False)
+
+
+async def test_two_redrives_at_once_have_a_row_each(shop):
+    await shop.bus.create_topic("wide", partitions=2)
+    await shop.bus.put_group("billing", replace(DEFINITION, dead_letter="wide"))
+    await fail(shop.bus, 24, "reject")
+    redrives = []
+    for partition in range(2):
+        call = shop.bus.redrive_dead_letters("wide", DeadLetterFilter(partition=partition), limit=6, rate=10)
+        redrives.append(asyncio.ensure_future(call))
+        await shop.test.advance(0.15)
+    while not all(each.done() for each in redrives):
+        await shop.test.advance(0.1)
+    found, _ = await rows(shop)
+    assert ["records: 6 " in row for row in found if "redrive" in row] == [True, True]
 
 
 async def test_the_calls_of_one_action_share_a_row_and_a_later_action_has_its_own(shop):
