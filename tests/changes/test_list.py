@@ -104,6 +104,23 @@ async def test_the_trail_holds_no_key_payload_or_secret(bus, test):  # noqa: F81
 
 
 @pytest.mark.parametrize(
+    ("key", "name", "is_kept"),
+    [
+        ("Alice@example.com", "remind:alice%40example.com", False),
+        ("customer-4711", "cart-4711", False),
+        ("0f8fad5bd9cb", "0F8FAD5B-D9CB", False),
+        (b"\xca\xfe", "cart-cafe", False),
+        ("alice", "weekly-report", True),
+        (None, "weekly-report", True),
+    ],
+)
+async def test_a_cancel_keeps_no_name_that_is_made_from_the_key(bus, key, name, is_kept):  # noqa: F811
+    await bus.publish_later("out", b"x", key, delay=60, name=name)
+    await bus.cancel_delayed("out", name, audit=True)
+    assert ((await bus.changes(limit=1))[0].details["name"] == name) == is_kept
+
+
+@pytest.mark.parametrize(
     ("condition", "spells"),
     [
         ("key == 'a'", True),
