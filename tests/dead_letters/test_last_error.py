@@ -96,6 +96,23 @@ def test_the_client_adds_up_the_parts_of_a_selection_and_keeps_its_limit(shop):
     assert letters(shop) == MIXED[1::2]
 
 
+def test_a_dry_run_does_not_make_the_broker_read_the_gaps_between_rare_letters(shop, monkeypatch):
+    fail(shop, ["rare", *["common"] * 9, "rare"] * 3, "reject")
+    monkeypatch.setattr(dead_letter_requests, "_MAX_GAP", 1)
+    real, spans = dead_letter_requests._stream, []
+
+    def note_span(connection, timeout, method, request):
+        if offsets := request.filter.offsets:
+            spans.append(offsets[-1] - offsets[0])
+        return real(connection, timeout, method, request)
+
+    monkeypatch.setattr(dead_letter_requests, "_stream", note_span)
+    assert (
+        shop.bus.discard_dead_letters("dead", DeadLetterFilter(last_error="rare"), dry_run=True).matched == 6
+    )
+    assert max(spans) <= 1
+
+
 def test_a_filter_never_loses_its_last_error_on_the_way_to_a_broker():
     with pytest.raises(InvalidArgumentError):
         DeadLetterFilter(last_error=ADDRESS).to_message()
