@@ -1,4 +1,4 @@
-"""A crash that costs an attempt waits for the retry policy's backoff, although its row is due at once."""
+"""A crash that costs an attempt waits for the retry policy's backoff, which rows of level 11 lack."""
 
 from __future__ import annotations
 
@@ -26,13 +26,14 @@ kinds_of_flows = pytest.mark.parametrize(
     [{"ordering": PARTITION}, {"ordering": KEY}, {"ordering": NONE}, {"ordering": KEY, "fair_by": "key"}],
     ids=["partition", "key", "none", "tenants"],
 )
+levels = pytest.mark.parametrize("level", [11, LATEST])
 
 
 class Crashes:
     """Holds a group with one record, whose members die while they hold it."""
 
-    def __init__(self, attempts=9, ordering=NONE, **options):
-        self.world = World({"t": 1, "dead": 1})
+    def __init__(self, attempts=9, ordering=NONE, level=LATEST, **options):
+        self.world = World({"t": 1, "dead": 1}, level=level)
         self._attempts, self._members = attempts, 0
         self._options = {"ordering": ordering, "dead_letter_topic": "dead", **options}
         self.set_backoff(WAIT)
@@ -75,11 +76,12 @@ class Crashes:
 @kinds_of_flows
 @pytest.mark.parametrize("crashes", [1, 2], ids=["not yet a suspect", "a suspect"])
 @pytest.mark.parametrize("has_new_leader", [False, True])
-def test_a_charged_crash_waits_for_the_backoff_although_its_row_is_due(options, crashes, has_new_leader):
-    group = Crashes(**options)
+@levels
+def test_a_charged_crash_waits_for_the_backoff(options, crashes, has_new_leader, level):
+    group = Crashes(level=level, **options)
     crashed_us = group.crash(crashes)
     row = group.world.retries()[0]
-    assert (row.attempts, row.due_us) == (crashes, crashed_us)
+    assert (row.attempts, row.due_us) == (crashes, crashed_us + WAIT * 10**6 * (level > 11))
     if has_new_leader:
         group.world.lead()
     assert group.seconds_from(crashed_us, group.start()) == WAIT
@@ -88,16 +90,17 @@ def test_a_charged_crash_waits_for_the_backoff_although_its_row_is_due(options, 
 @kinds_of_flows
 @pytest.mark.parametrize("crashes", [1, 2])
 @pytest.mark.parametrize("seconds", [10, 2 * WAIT])
-def test_a_new_policy_changes_the_wait(options, crashes, seconds):
-    group = Crashes(**options)
+@levels
+def test_a_new_policy_changes_only_a_wait_that_is_not_stored(options, crashes, seconds, level):
+    group = Crashes(level=level, **options)
     crashed_us = group.crash(crashes)
     member = group.start()
     group.set_backoff(seconds)
-    assert group.seconds_from(crashed_us, member) == seconds
+    assert group.seconds_from(crashed_us, member) == (seconds if level == 11 else WAIT)
 
 
 def test_a_due_retry_wakes_a_member_that_does_not_ask_again():
-    group = Crashes()
+    group = Crashes(level=11)
     crashed_us = group.crash()
     group.start()
     dues = group.world.group.progress.dues
@@ -111,7 +114,7 @@ def test_a_due_retry_wakes_a_member_that_does_not_ask_again():
 @pytest.mark.parametrize("charged", [None, 1], ids=["a claim of 1.3", "a claim that names its attempt"])
 def test_the_wait_refuses_no_claim(options, charged):
     """A leader of release 1.3 has delivered the record at once, and its member returns to a newer leader."""
-    group = Crashes(**options)
+    group = Crashes(level=11, **options)
     group.crash()
     with pytest.MonkeyPatch.context() as earlier_release:
         earlier_release.setattr(crash_backoff, "backoff_ms", lambda *_: 0)
@@ -138,8 +141,9 @@ def test_the_search_for_the_guilty_record_does_not_wait():
 
 
 @pytest.mark.parametrize(("backoff", "first"), [(1, 0), (WAIT, 1)])
-def test_other_records_go_before_a_suspect_that_has_waited_long(backoff, first):
-    group = Crashes()
+@levels
+def test_other_records_go_before_a_suspect_that_has_waited_long(backoff, first, level):
+    group = Crashes(level=level)
     group.set_backoff(backoff)
     group.crash(2)
     group.world.publish("t", 0, b"healthy")
@@ -163,8 +167,9 @@ def test_the_last_attempt_makes_a_dead_letter_at_once():
 
 
 @pytest.mark.parametrize("has_new_leader", [False, True])
-def test_a_retry_without_a_delay_does_not_wait_after_an_earlier_crash(has_new_leader):
-    group = Crashes()
+@levels
+def test_a_retry_without_a_delay_does_not_wait_after_an_earlier_crash(has_new_leader, level):
+    group = Crashes(level=level)
     group.crash()
     member = group.start()
     group.delivery_to(member)
@@ -176,8 +181,9 @@ def test_a_retry_without_a_delay_does_not_wait_after_an_earlier_crash(has_new_le
     assert A in group.start().handed
 
 
-def test_a_waiting_record_is_no_work_for_a_returning_member():
-    group = Crashes()
+@levels
+def test_a_waiting_record_is_no_work_for_a_returning_member(level):
+    group = Crashes(level=level)
     due_us = group.crash() + WAIT * 10**6
     assert group.world.read(lambda reader: idle_partitions(reader, GROUP, due_us - 1)) is not None
     assert group.world.read(lambda reader: idle_partitions(reader, GROUP, due_us)) is None
@@ -202,13 +208,14 @@ items = st.one_of(
 )
 
 
-@given(st.lists(items, max_size=8))
-def test_a_row_shows_whether_its_last_change_was_a_charged_crash(changes):
+@given(st.lists(items, max_size=8), st.integers(0, 8))
+def test_a_row_shows_whether_its_last_change_was_a_charged_crash(changes, rises_after):
     """The leader that proposes a change knows its cause, and every later leader must find the same."""
     row = None
     for now_us, item in enumerate(changes, 1):
-        row, _ = rules.next_row(row, item, Definition(), b"flow", now_us, LATEST)
-        assert crash_backoff.has_crashed(row) == (item.cause == rules.LOST)
+        level = LATEST if now_us > rises_after else 11
+        row, _ = rules.next_row(row, item, Definition(), b"flow", now_us, level)
+        assert crash_backoff.crashed_us(row) == now_us * (item.cause == rules.LOST)
 
 
 async def test_a_lapsed_lease_of_receive_waits_and_the_reports_say_until_when(client, test):

@@ -242,8 +242,8 @@ def test_a_floor_settles_trimmed_records(replica: Replica) -> None:
         (NACK, 250, WAITING, 250, 1, 0),
         (EXPIRED, None, WAITING, "backoff", 1, 0),
         (EXPIRED, 7, WAITING, 7, 1, 0),
-        (LOST, None, WAITING, 0, 1, 1),
-        (LOST, 99, WAITING, 0, 1, 1),
+        (LOST, None, WAITING, "backoff", 1, 1),
+        (LOST, 99, WAITING, "backoff", 1, 1),
         (PARK, None, PARKED_FOR_GOOD, None, 0, 0),
         (PARK, 5_000, PARKED, 5_000, 0, 0),
         (REJECT, None, WAITING, 0, 1, 0),  # waits to be proposed as a dead letter
@@ -267,7 +267,7 @@ def test_the_first_failure_creates_a_retry_row(
         assert 900 <= wait_ms <= 1_100
     due = NEVER_US if wait_ms is None else replica.time_us + int(wait_ms) * 1000
     errors = ((replica.time_us, "why"),)
-    row = RetryRow(attempts, losses, State(state), due, replica.time_us, 77, errors)
+    row = RetryRow(attempts, losses, State(state), due, replica.time_us, 77, errors, is_crash=cause == LOST)
     assert waiting(replica.w, "g") == {5: row}
     assert states(result) == [(5, attempts, state)]
     assert result.settle.flows[0].retries[0].due_us == due

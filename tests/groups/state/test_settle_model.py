@@ -164,6 +164,7 @@ class GroupModel:
         elif it.cause == LOST:
             if row.losses > 1 or row.attempts + 1 == definition.max_attempts:
                 row.state = State.SUSPECT
+            row.due_us += backoff_ms(definition, identity(group, *place, it.offset), row.attempts) * 1000
         elif it.cause == REJECT or (it.cause == PARK and delay_us is None):
             row.state, row.due_us = State.PARKED_FOR_GOOD, NEVER_US
         elif it.cause == PARK:
