@@ -148,7 +148,9 @@ VARIANTS = {
     # The first worker reads only the second topic, and the others only the first.
     "own_topics": flag("topics", "workers", _SHARED),
     # A retry becomes due while a backlog waits for the same limit, long after the previous retry.
-    "timed_retry": flag("tenant_concurrency tenant_rate rate_limit", _SHARED, excludes="retry=1 breaker"),
+    "timed_retry": flag(
+        "tenant_concurrency tenant_rate rate_limit", _SHARED, excludes="retry=1 breaker start_replay"
+    ),
 }
 
 #: These are the client's actions on groups, and faults of workers and brokers. ``actions.py`` has each.
