@@ -6,10 +6,13 @@ import asyncio
 import html
 import re
 from dataclasses import replace
+from datetime import timedelta
+from unittest.mock import AsyncMock
 
 import pytest
 
 from holdfast import DeadLetterFilter, Nack
+from holdfast.client.calls import dead_letter_requests
 from holdfast.web.pages import audit_rows
 from tests.console.kit import DEFINITION, console
 from tests.support.console import words
@@ -50,29 +53,33 @@ async def test_each_redrive_has_one_row_with_all_its_records(shop, monkeypatch):
     assert "redrive" not in before
 
 
-async def test_the_discard_of_one_error_has_one_row_for_all_partitions(shop):
+async def test_the_discard_of_one_error_has_one_row_for_all_partitions(shop, monkeypatch):
     await shop.bus.create_topic("wide", partitions=3)
     await shop.bus.put_group("billing", replace(DEFINITION, dead_letter="wide"))
     await fail(shop.bus, 12, "reject")
-    await shop.test.settle()
+    real = dead_letter_requests._stream
+
+    async def take_a_second(*args):
+        await shop.test.advance(1)
+        async for each in real(*args):
+            yield each
+
+    monkeypatch.setattr(dead_letter_requests, "_stream", take_a_second)
     await shop.bus.discard_dead_letters("wide", DeadLetterFilter(last_error="bad"))
     (row, before, *_), _ = await rows(shop)
     assert ("records: 12 groups: billing In 3 steps" in row, "discard" in before) == (True, False)
 
 
-async def test_two_redrives_at_once_have_a_row_each(shop):
-    await shop.bus.create_topic("wide", partitions=2)
-    await shop.bus.put_group("billing", replace(DEFINITION, dead_letter="wide"))
-    await fail(shop.bus, 24, "reject")
-    redrives = []
-    for partition in range(2):
-        call = shop.bus.redrive_dead_letters("wide", DeadLetterFilter(partition=partition), limit=6, rate=10)
-        redrives.append(asyncio.ensure_future(call))
-        await shop.test.advance(0.15)
-    while not all(each.done() for each in redrives):
-        await shop.test.advance(0.1)
+async def test_redrives_at_the_same_time_or_to_different_topics_have_a_row_each(shop, monkeypatch):
+    await fail(shop.bus, 1, "reject")
+    await shop.bus.redrive_dead_letters("dead")
+    (step,) = await shop.bus.changes(limit=1)
+    at = [step.time + timedelta(seconds=number) for number in range(7)]
+    steps = [replace(step, time=at[6], began_at=at[6], details={**step.details, "to": "jobs"})]
+    steps += [replace(step, time=at[number], began_at=at[number % 2]) for number in (5, 4, 3, 2)]
+    monkeypatch.setattr(shop.bus, "changes", AsyncMock(return_value=steps))
     found, _ = await rows(shop)
-    assert ["records: 6 " in row for row in found if "redrive" in row] == [True, True]
+    assert re.findall(r"records: (\d)", " ".join(found)) == ["1", "2", "2"]
 
 
 async def test_the_calls_of_one_action_share_a_row_and_a_later_action_has_its_own(shop):

@@ -1,8 +1,11 @@
 """The client, the commands and the console take the records of one last error, and no others."""
 
+import asyncio
 import html
 import re
 import shlex
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import httpx
 import pytest
@@ -111,6 +114,17 @@ def test_a_dry_run_does_not_make_the_broker_read_the_gaps_between_rare_letters(s
         shop.bus.discard_dead_letters("dead", DeadLetterFilter(last_error="rare"), dry_run=True).matched == 6
     )
     assert max(spans) <= 1
+
+
+def test_a_redrive_keeps_its_rate_from_one_part_to_the_next(shop, monkeypatch):
+    fail(shop, MIXED, "reject")
+    sleep = AsyncMock()
+    monkeypatch.setattr(dead_letter_requests, "_NAMED_OFFSETS", 1)
+    monkeypatch.setattr(dead_letter_requests, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": sleep}))
+    assert (
+        shop.bus.redrive_dead_letters("dead", DeadLetterFilter(last_error=ADDRESS), rate="1/h").redriven == 5
+    )
+    assert [round(each.args[0] / 3600) for each in sleep.await_args_list] == [0, 1, 1, 1, 1]
 
 
 def test_a_filter_never_loses_its_last_error_on_the_way_to_a_broker():
