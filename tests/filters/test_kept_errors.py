@@ -11,6 +11,7 @@ from holdfast import Condition, GroupDefinition
 from holdfast.conditions import EvaluationError, Subject
 from holdfast.conditions.values import AbsentError
 from holdfast.errors import FailedPreconditionError, InvalidArgumentError
+from holdfast.operations.checkup import check_up
 from holdfast.operations.findings import of_old_filters
 from holdfast.v1 import groups_pb2, routes_pb2
 from holdfast.v1.methods import Groups, Routes
@@ -297,3 +298,15 @@ async def test_apply_changes_old_groups_and_routes_once(bus, test, choice):
     assert await passes(bus, text, strict=True, names=())
     assert (await bus.group("fraud")).definition.on_filter_error == choice
     assert ((await bus.route("large")).on_filter_error, await named_by_doctor(bus)) == (choice, [])
+
+
+async def test_doctor_blames_the_filter_for_a_key_that_waits_behind_such_a_record(bus, test):
+    start(test, ordering="key")
+    await pay(bus, test)
+    await bus.publish_many("payments", [{"amount": 100}] * 2, keys=list("df"))
+    await test.advance(600)
+    (stuck,) = [each for each in (await check_up(bus, limit=10)).findings if each.kind == "stuck"]
+    assert stuck.advice.startswith("Correct the filter and restore the record, or retry it")
+    await bus.retry_record("fraud", (await bus.retries("fraud"))[0])
+    await test.advance(2)
+    assert handled(test)[-2:] == [3, 7]
