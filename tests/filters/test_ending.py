@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from holdfast import GroupDefinition, Record
+from holdfast.client.consuming import member_core
 from holdfast.client.handlers import starting
 from holdfast.client.handlers.groups.group_setup import GroupSetup
 from holdfast.cluster.delivery.group.store import filter_decision
@@ -73,6 +74,23 @@ async def test_a_rolling_deploy_skips_nothing_and_sends_old_workers_only_matches
     await deploys.stop(old)
     assert (await deploys.filter(), deploys.new.count("us"), "us" in deploys.old) == (None, 4, False)
     assert "--where none" not in caplog.text
+
+
+async def test_each_worker_logs_the_wait_at_once_also_with_release_1_4(deploys, caplog, monkeypatch):
+    def warnings():
+        logged = [it.message for it in caplog.records if it.name.startswith("holdfast.client")]
+        return sum("still names it" in text for text in logged)
+
+    # Of the notices about filters, a client of release 1.4 logs only this one.
+    monkeypatch.setattr(member_core, "_LOGGED_NOTICES", ("FILTER_FAILS",))
+    old = await deploys.start(EU)
+    await deploys.start()
+    assert warnings() == 2
+    await deploys.start()
+    assert warnings() == 3
+    await deploys.stop(old)
+    await deploys.start()
+    assert warnings() == 3
 
 
 async def test_the_backlog_from_between_two_releases_is_not_filtered(deploys):
