@@ -201,7 +201,7 @@ def test_a_replay_finishes_over_a_slow_link(scene):
     assert scene.play(count, 1) == 2
 
 
-def test_a_replay_leaves_each_of_two_frozen_brokers_after_five_seconds(scene):
+def test_a_replay_leaves_each_of_two_frozen_brokers_within_four_seconds(scene):
     async def story(bus):
         note, seen, times = bus._connected.near.note_reading, [], []
         bus._connected.near.note_reading = lambda endpoint: (seen.append(endpoint.address), note(endpoint))
@@ -214,7 +214,7 @@ def test_a_replay_leaves_each_of_two_frozen_brokers_after_five_seconds(scene):
     scene.play(lambda bus: many(bus, [LARGE] * 6))
     times = scene.play(story)
     assert len(times) == 6
-    assert 10 < times[-1] - times[0] < 11
+    assert 6 < times[-1] - times[0] < 8
 
 
 def test_receive_gets_large_records_over_a_slow_link(scene):

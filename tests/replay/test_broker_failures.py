@@ -203,7 +203,7 @@ def test_a_table_that_was_cut_off_for_longer_than_tombstones_stay_forgets_the_ke
         async with bus.table("c") as table:
             await table.put("lamp", b"1")
             changes = table.changes()
-            scene.cut_off_near()
+            scene.freeze_near()
             await writer.publish("c", b"", key="lamp")
             for _ in range(2):
                 await asyncio.sleep(1.1)

@@ -56,5 +56,9 @@ class ZonedBrokers:
         assert ended
         task.result()
 
+    def freeze_near(self):
+        self.sim.pause(self.near)
+        self.front.pause(self.near)
+
     def cut_off_near(self):
         self.sim.network.partition([self.near], [each for each in self.sim.ids if each != self.near])

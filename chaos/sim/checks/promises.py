@@ -42,6 +42,7 @@ PROMISES: dict[str, str] = {
     "copy-displaces": "A copy of a disk gets no link while its original runs, and disturbs no reader.",
     "copy-dials": "A copy whose settings give all members new addresses dials no old address.",
     "copy-unreported": "Production reports exactly the copies that dial it.",
+    "replay-silent": "A following replay leaves a cut-off or frozen broker in 5 s, without gap or repeat.",
     # Around a restore.
     "restore-skips-records": "Groups get every record of a restored cluster, and running replays fail.",
     "restore-stops-client": "Publishers and members notice a restore once, and continue.",

@@ -14,12 +14,15 @@ from holdfast.client.model.types import Record
 from holdfast.cluster.configuration import Configuration, Member
 from holdfast.cluster.ports import PeerRefused
 from holdfast.cluster.state.machine import StateMachine
+from holdfast.rpc.services.consume.replay import ReplayService
 
 _TOPIC = "orders"
 _STEP_S = 0.25
 _STEPS = 40
 #: A restart of the original withdraws the report of its copy, which returns after two more handshakes.
 _CALM_STEPS = 4
+#: A following replay leaves a failed broker within this time.
+_LEAVE_S = 5.0
 
 
 def members_at(node_ids: list[str], moved: list[str], prefix: str = "copy-") -> Configuration:
@@ -74,6 +77,29 @@ class Copies(Restores):
         self._check_reports()
         if not cluster.run_until(lambda: all(each == self._acked for each in readers.values()), 30.0):
             self.violate("copy-displaces", "a reader has not read exactly what production acknowledged")
+        else:
+            self._fail_a_readers_broker(list(readers.values()))
+
+    def _fail_a_readers_broker(self, readers: list[list[bytes]]) -> None:
+        """Cut off or freeze a broker that serves a replay, and check that the readers get the next record."""
+        cluster, processes = self.cluster, self.front.processes
+        victim = self._rng.choice(
+            [each for each in processes if processes[each].services[ReplayService].active]
+        )
+        others = [each for each in cluster.ids if each != victim]
+        kind = self._rng.choice(("isolate", "freeze"))
+        self.timeline.note(kind, victim)
+        if kind == "isolate":
+            cluster.network.partition([victim], others)
+        else:
+            cluster.pause(victim)
+            self.front.pause(victim)
+        deadline = cluster.world.now + _LEAVE_S
+        self._operate([address_of(each) for each in others], self._publish)
+        # The publish itself may have waited for an election.
+        left = max(deadline - cluster.world.now, _STEP_S)
+        if not cluster.run_until(lambda: all(each == self._acked for each in readers), left):
+            self.violate("replay-silent", f"a reader lacks a record, {_LEAVE_S:g} s after: {kind} {victim}")
 
     def _start_copies(self) -> None:
         ids, staging = self.cluster.ids, self._staging

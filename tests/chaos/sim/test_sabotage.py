@@ -103,6 +103,7 @@ WANTED: dict[str, set[str]] = {
     "disks go back to snapshots": {"any_version", "reader_unchecked"},
     "a standby is promoted": {"old_site_not_fenced", "promotion_skips_tail"},
     "copies of disks start": {"copy_displaces", "copy_races", "copy_dials_log"},
+    "a following replay falls silent": {"replay_unwatched"},
     "cold data": {"loop_reads_cold", "engine_reads_cold", "engine_deletes_cold", "dropped_entries_stay"},
     "slow disks": {"rest_unheard", "slow_disk_ignored"},
     "a slow leader": {"queue_expelled", "own_delay_ignored", "flapping_prolongs", "turns_lost"},
