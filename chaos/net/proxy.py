@@ -1,7 +1,8 @@
 """A proxy before every link between brokers and before every broker's client port: no root needed.
 
-Of two brokers the one with the smaller id dials, so each pair needs one relay;
-the dialler's own ``members`` setting names it as the other's peer address.
+Either of two brokers may dial, so each pair needs two relays; the dialler's own
+``members`` setting names one as the other's peer address. Brokers also try the
+address that each has for itself, so that one refuses all connections.
 Clients find a relay at the address each broker advertises. All relays run on
 one thread with an event loop of its own, so that a busy drill does not slow them.
 """
@@ -13,8 +14,9 @@ import random
 import socket
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from itertools import permutations
 
-from holdfast.chaos.net.port import CLIENTS, Launch, members, pairs
+from holdfast.chaos.net.port import CLIENTS, Launch, members
 from holdfast.chaos.net.relay import Direction, Relay
 from holdfast.chaos.net.shell import NetError
 from holdfast.chaos.ports import free_ports
@@ -40,7 +42,7 @@ class ProxyNet:
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="chaos-proxy", daemon=True)
         self._thread.start()
-        between = pairs(self._nodes)
+        between = list(permutations(self._nodes, 2))
         ports = iter(free_ports(2 * len(self._nodes) + len(between), run=4))
         client = {node: (_HOST, next(ports)) for node in self._nodes}
         peer = {node: (_HOST, port + 1) for node, (_, port) in client.items()}
@@ -52,8 +54,7 @@ class ProxyNet:
 
         def start() -> None:
             for (a, b), target in links.items():
-                forward, backward = Direction(), Direction()
-                self._ways[a, b], self._ways[b, a] = forward, backward
+                forward, backward = (self._ways.setdefault(way, Direction()) for way in ((a, b), (b, a)))
                 for above, listener in listeners[a, b].items():
                     relay = Relay(listener, (target[0], target[1] + above), forward, backward, rng)
                     self._relays.append(relay)
@@ -61,6 +62,10 @@ class ProxyNet:
 
         self._call(start)
         addresses = {link: _text(found[0].getsockname()) for link, found in listeners.items()}
+        self._refusing = {node: socket.socket() for node in self._nodes}
+        for node, unused in self._refusing.items():
+            unused.bind((_HOST, 0))
+            addresses[node, node] = _text(unused.getsockname())
         self.places: Mapping[str, Launch] = {
             node: Launch(
                 prefix=(),
@@ -70,13 +75,7 @@ class ProxyNet:
                     "HOLDFAST_PEER_LISTEN": _text(peer[node]),
                     "HOLDFAST_ADVERTISE": addresses[CLIENTS, node],
                     "HOLDFAST_MEMBERS": members(
-                        {
-                            other: (
-                                addresses[CLIENTS, other],
-                                addresses[node, other] if node < other else _text(peer[other]),
-                            )
-                            for other in self._nodes
-                        }
+                        {other: (addresses[CLIENTS, other], addresses[node, other]) for other in self._nodes}
                     ),
                 },
             )
@@ -133,6 +132,8 @@ class ProxyNet:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(10.0)
         self._loop.close()
+        for unused in self._refusing.values():
+            unused.close()
 
     def _way(self, a: str, b: str) -> Direction:
         way = self._ways.get((a, b))

@@ -36,3 +36,13 @@ def test_a_cut_is_silent_one_way_and_loses_nothing() -> None:
                 assert far.recv(3) == b"two"
     finally:
         net.close()
+
+
+def test_a_broker_knows_no_way_round_the_relays() -> None:
+    net = ProxyNet(["n1", "n2", "n3"])
+    try:
+        direct = [place.env["HOLDFAST_PEER_LISTEN"] for place in net.places.values()]
+        known = ",".join(place.env["HOLDFAST_MEMBERS"] for place in net.places.values()) + ","
+        assert [address for address in direct if f"/{address}," in known] == []
+    finally:
+        net.close()
