@@ -139,6 +139,7 @@ class BadNight(Drill):
                     async with morning.phase("watched"):
                         await scene.settle(options.watch_seconds)
                     await morning.disturb(group)
+                    await morning.seek_and_undo(group)
                     async with morning.phase("reports-again"):
                         await morning.check_reports(observers, [group.totals(Stage.MORNING), bystander])
                     for stage in (Stage.RESTORE, Stage.RETRY, Stage.REDRIVE):

@@ -50,7 +50,7 @@ class Change(_message.Message):
     def __init__(self, time_us: _Optional[int] = ..., record: _Optional[bytes] = ..., offset: _Optional[int] = ..., address: _Optional[str] = ..., before: _Optional[_Union[ChangedState, _Mapping]] = ..., after: _Optional[_Union[ChangedState, _Mapping]] = ..., withheld_changes: _Optional[_Iterable[str]] = ..., cursor: _Optional[bytes] = ...) -> None: ...
 
 class ChangedState(_message.Message):
-    __slots__ = ("topic", "group", "route", "schedule", "quota", "grants", "position", "partitions", "cut", "paused", "rate", "schema_version", "withheld", "too_large", "later_grants")
+    __slots__ = ("topic", "group", "route", "schedule", "quota", "grants", "position", "partitions", "cut", "paused", "rate", "schema_version", "withheld", "too_large", "later_grants", "undo_id")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     ROUTE_FIELD_NUMBER: _ClassVar[int]
@@ -66,6 +66,7 @@ class ChangedState(_message.Message):
     WITHHELD_FIELD_NUMBER: _ClassVar[int]
     TOO_LARGE_FIELD_NUMBER: _ClassVar[int]
     LATER_GRANTS_FIELD_NUMBER: _ClassVar[int]
+    UNDO_ID_FIELD_NUMBER: _ClassVar[int]
     topic: _topics_pb2.Topic
     group: _bus_pb2.GroupDefinition
     route: _routes_pb2.RouteDefinition
@@ -81,4 +82,5 @@ class ChangedState(_message.Message):
     withheld: _containers.RepeatedScalarFieldContainer[str]
     too_large: _containers.RepeatedScalarFieldContainer[str]
     later_grants: _containers.RepeatedCompositeFieldContainer[_access_pb2.Grant]
-    def __init__(self, topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., route: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., schedule: _Optional[_Union[_timers_pb2.Schedule, _Mapping]] = ..., quota: _Optional[_Union[_quotas_pb2.Quota, _Mapping]] = ..., grants: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., position: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., cut: _Optional[_Union[_bus_pb2.Cut, _Mapping]] = ..., paused: bool = ..., rate: _Optional[float] = ..., schema_version: _Optional[int] = ..., withheld: _Optional[_Iterable[str]] = ..., too_large: _Optional[_Iterable[str]] = ..., later_grants: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ...) -> None: ...
+    undo_id: int
+    def __init__(self, topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., route: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., schedule: _Optional[_Union[_timers_pb2.Schedule, _Mapping]] = ..., quota: _Optional[_Union[_quotas_pb2.Quota, _Mapping]] = ..., grants: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., position: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., cut: _Optional[_Union[_bus_pb2.Cut, _Mapping]] = ..., paused: bool = ..., rate: _Optional[float] = ..., schema_version: _Optional[int] = ..., withheld: _Optional[_Iterable[str]] = ..., too_large: _Optional[_Iterable[str]] = ..., later_grants: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., undo_id: _Optional[int] = ...) -> None: ...

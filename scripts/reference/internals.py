@@ -24,6 +24,7 @@ INTERNALS = {
     "*Outbox": "backlog close finish lock row take",
     "*Subscription": _MEMBER,
     "Batch": "by_append_time select",
+    "*Client": "seek_effects",
     "Condition": "evaluate* needing_headers test",
     "FailedPlaces": "as_of_us by_partition extend places",
     "GroupDefinition": "both_ends_in_words fate_of_filter_errors",

@@ -35,7 +35,7 @@ NUMBERS = {
     "group restore": ("billing --all --discard", "skips 2 parked records"),
     "group seek": (
         "billing --to latest",
-        "skips up to 2 unsettled records (2 parked), and repeats 0 settled",
+        "skips 2 unsettled records (2 parked), and repeats 0 settled",
     ),
     "group update": (
         "idle --where 'json.n >= 9'",

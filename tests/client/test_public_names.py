@@ -189,6 +189,7 @@ def test_the_client_has_exactly_the_public_methods() -> None:
         "revoke_token",
         "run",
         "seek_group",
+        "seek_effects",
         "pause_group",
         "resume_group",
         "records_in_flight",

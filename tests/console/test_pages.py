@@ -353,7 +353,9 @@ async def test_a_record_is_published_and_published_again_unchanged(shop):
 async def test_a_move_is_previewed_and_changes_nothing_before_it_is_confirmed(shop):
     await handle(shop, [lambda record: record.ack()] * 5)
     await shop.bus.publish_many("orders", [b"new"] * 2)
-    assert "Up to 2 records would be skipped" in words(await get(shop, "/groups/billing/move", to="latest"))
+    assert "2 unsettled records would be skipped" in words(
+        await get(shop, "/groups/billing/move", to="latest")
+    )
     page = await get(shop, "/groups/billing/move", to="2", topic="orders")
     assert "3 records would be delivered again" in words(page)
     assert "holdfast group seek billing --to 2 --topic orders" in words(page)
@@ -364,9 +366,20 @@ async def test_a_move_is_previewed_and_changes_nothing_before_it_is_confirmed(sh
     assert (await shop.bus.lag("billing"))[0].records == 5
     way_back = html.unescape(re.search(r'href="([^"]*)">See the way back', done.text)[1])
     page = (await shop.http.get(way_back)).text
-    assert "Up to 3 records would be skipped" in words(page)
+    assert "0 records would be delivered again This undo brings back 0" in words(page)
+    assert "would be skipped" not in words(page)
     await shop.http.post("/groups/billing/move", data=hidden_fields(page))
     assert str(await shop.bus.group_position("billing")) == former
+
+
+async def test_the_preview_of_a_move_counts_and_shows_only_what_the_filter_lets_through(shop):
+    await shop.bus.create_topic("mixed", partitions=1)
+    await shop.bus.publish_many("mixed", [b"x"] * 3, ["unwanted", "chosen", "unwanted"])
+    await shop.bus.create_group("picky", holdfast.GroupDefinition(topics="mixed", where="key == 'chosen'"))
+    await shop.bus.seek_group("picky", None, "latest")
+    page = words(await get(shop, "/groups/picky/move", to="earliest"))
+    assert "1 record would be delivered again" in page
+    assert ("chosen" in page, "unwanted" in page) == (True, False)
 
 
 async def test_a_move_by_event_time_warns_of_late_events_and_one_by_append_time_includes_them(shop):

@@ -156,7 +156,7 @@ class Shop:
         """Run a block's commands. One that needs POSITION takes it from the output before, by default."""
         printed = ""
         for line in block.splitlines():
-            found = re.findall(r"(?:--to|--from) ((?:position|cut):\S+)", printed)
+            found = re.findall(r"(?:--to|--from|--start) ((?:position|cut):\S+)", printed)
             position = {"POSITION": found[0]} if found else {}
             printed = await self.run(fill(line, **position | self.words | values))
         return printed

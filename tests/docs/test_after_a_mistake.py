@@ -161,9 +161,9 @@ async def test_a_wrong_seek_or_a_deleted_group(shop, mistake):
 
 
 async def test_a_renamed_group(shop):
-    (describe, move, delete, _), new = BLOCKS["A renamed group"], f"{shop.name}.renamed"
+    (delete, move, _), new = BLOCKS["A renamed group"], f"{shop.name}.renamed"
     await shop.work(new)
-    await shop.follow(describe + move + delete, OLD=shop.group, NEW=new)
+    await shop.follow(delete + move, OLD=shop.group, NEW=new)
     await shop.check(new)
 
 

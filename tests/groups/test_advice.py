@@ -49,13 +49,13 @@ def test_the_way_back_gives_each_record_once_if_no_worker_ran(shop, mistake, pri
 
 
 @pytest.mark.parametrize("printer", ["the command", "changes"])
-def test_the_way_back_from_one_topic_repeats_only_what_was_handled_there_since(shop, printer):
+def test_the_way_back_from_one_topic_repeats_nothing(shop, printer):
     printed = shop.run("group seek g --to latest -t eu --yes")
-    repeated = Counter(shop.publish("eu"))
+    shop.publish("eu")
     shop.publish("us")
     shop.received("g")
     shop.follow(way_back(shop, printer, printed))
-    assert shop.received("g") == shop.count(*TOPICS) + repeated
+    assert shop.received("g") == shop.count(*TOPICS)
 
 
 def test_the_present_position_repeats_only_what_was_handled_since(shop):

@@ -199,7 +199,7 @@ async def test_a_seek_of_many_rows_is_done_in_one_call() -> None:
         before = served.engine.index
         found = await seek(served, offset=5)
         assert [(p.floor, p.settled_above, p.retrying) for p in found.partitions] == [(5, 0, 0)] * 2
-        assert served.engine.index - before > 4
+        assert served.engine.index - before == 1
         assert not list(retries.scan_group(w, "g"))
 
 
@@ -226,7 +226,7 @@ async def test_seeks_that_are_refused() -> None:
         assert await get(served) == before
 
 
-async def test_a_deletion_takes_as_many_steps_as_it_needs() -> None:
+async def test_a_deletion_of_many_rows_takes_one_entry() -> None:
     async with Served(make_engine()) as served:
         await topic(served)
         await put(served)
@@ -242,7 +242,7 @@ async def test_a_deletion_takes_as_many_steps_as_it_needs() -> None:
         group_members.delete(w, "g", "m")
         before = served.engine.index
         await served.groups.DeleteGroup(deletion)
-        assert served.engine.index - before == 3
+        assert served.engine.index - before == 1
         assert (await refused(served.groups.DeleteGroup(deletion)))[0] == "UNKNOWN_GROUP"
 
 

@@ -201,6 +201,15 @@ class Operator:
             await self._bus.advance(BACKOFF)
             self._note("seek_group")
             await self._client.seek_group(GROUP, None, position)
+        elif self._mix.has("seek_group=restored") or self._mix.has("seek_group=back_restored"):
+            position = replace(
+                await self._client.group_position(GROUP), undo_id=self._rng.getrandbits(62) + 1
+            )
+            to = "latest" if self._mix.has("seek_group=restored") else self.old_end
+            await self._client.seek_group(GROUP, None, to, undo_id=position.undo_id)
+            await self._bus.advance(BACKOFF)
+            self._note("seek_group")
+            await self._client.seek_group(GROUP, None, position)
         else:
             await self._client.seek_group(GROUP, None, "latest")
             self._give_up(it for it in self._history.items if not it.is_old)

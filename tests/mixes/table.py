@@ -162,7 +162,7 @@ ACTIONS = {
     "put_group": flag(),
     "change_fair_by": flag("parked", _SHARED, excludes=f"{_UNLEASED} tenant_rate tenant_concurrency"),
     "relax_leases": one_of("raised", "lifted", needs=("max_lease",)),
-    "seek_group": one_of("back", "latest", "undone", "append_time"),
+    "seek_group": one_of("back", "latest", "undone", "append_time", "restored", "back_restored"),
     "delete_group": flag(),
     "skip_records": flag(excludes=_UNLEASED),
     "retry_record": flag("parked", excludes=_UNLEASED),
@@ -217,6 +217,7 @@ _OTHER_WAY = "tests/contract compares this way to consume with handlers"
 EXCUSED = {
     "once": "it needs a real database; tests/contract runs its scenarios with both kinds of session",
     "activity": "it only reads the samples of the console's plots",
+    "seek_effects": "it only reads",
     "failed_places": "it only reads, and the simulator restores all parked records by the same requests",
     "on_made": "it is called once, before the handler runs",
     "replay.name": "it only names the replay",

@@ -111,7 +111,7 @@ async def test_the_commands_count_and_warn_as_the_seek_does(client, moment, run)
     ):
         assert LATE in await run(f"{command} {to}")
     said = await run(f"group seek g {to} --yes")
-    assert "repeats up to 5 settled records" in said
+    assert "repeats 5 settled records" in said
     assert "event time" not in said
     assert await floors(client) == {"scans": 2, "ahead": 2}
     assert "up to 4 records" in await run(f"route seek r {to} --yes")

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 from holdfast.cluster import group_definition
 from holdfast.cluster.commands import encode_op
-from holdfast.storage import acks, bits, flow_keys, flows, groups, retries
+from holdfast.storage import acks, bits, flow_homes, flow_keys, flows, groups, retries
 from holdfast.storage.flows import FlowRow
 from holdfast.storage.port import Reader
 from holdfast.storage.retries import RetryRow
@@ -145,7 +145,7 @@ def above(r: Reader, group: str, topic_id: int = 1, partition: int = 0) -> set[i
     lowest = floor // bits.CHUNK_BITS
     found = {
         offset
-        for chunk, value in acks.scan(r, key_of(group, topic_id, partition), lowest)
+        for chunk, value in acks.scan(r, flow_homes.rows_key(r, group, topic_id, partition), lowest)
         for first, end in bits.ranges_of(chunk, value)
         for offset in range(first, end)
     }
@@ -160,7 +160,7 @@ def row_of(r: Reader, group: str, topic_id: int = 1, partition: int = 0) -> Flow
 
 def waiting(r: Reader, group: str, topic_id: int = 1, partition: int = 0) -> dict[int, RetryRow]:
     """The records that wait, without those below the floor; the flow's row counts all rows."""
-    key = key_of(group, topic_id, partition)
+    key = flow_homes.rows_key(r, group, topic_id, partition)
     rows = dict(retries.scan(r, key))
     assert row_of(r, group, topic_id, partition).retrying == len(rows)
     floor = floor_of(r, group, topic_id, partition) or 0

@@ -60,6 +60,7 @@ async def groups(test, bus):
     assert (await bus.group("g")).name in [group.name for group in await bus.groups()]
     await bus.seek_group("g", "t", "earliest")
     await bus.seek_group("g", None, await bus.group_position("g"))
+    assert (await bus.seek_effects("g", {("t", 0): 0})).takes_undo_id
     assert await bus.lag("g")
     assert (await bus.pause_group("g")).paused_at
     assert await bus.records_in_flight("g") == 0

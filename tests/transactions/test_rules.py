@@ -16,7 +16,7 @@ from holdfast.storage import (
     acks,
     bits,
     cursors,
-    flow_keys,
+    flow_homes,
     flows,
     groups,
     idempotency,
@@ -52,7 +52,7 @@ def floor(replica: Replica, partition: int = 0, group: str = "g", topic: int = 1
 
 def settled(replica: Replica, partition: int = 0, group: str = "g", topic: int = 1) -> list[int]:
     """Above the floor."""
-    flow = flow_keys.flow_key(group, topic, partition)
+    flow = flow_homes.rows_key(replica.w, group, topic, partition)
     return [
         offset
         for chunk, value in acks.scan(replica.w, flow)

@@ -15,7 +15,7 @@ from holdfast.storage import (
     acks,
     bits,
     cursors,
-    flow_keys,
+    flow_homes,
     flows,
     groups,
     idempotency,
@@ -107,7 +107,7 @@ class Transactions(RuleBasedStateMachine):
         if not unsettled:
             return
         w = self.replica.w
-        flow = flow_keys.flow_key(group, *place)
+        flow = flow_homes.rows_key(w, group, *place)
         offset = data.draw(st.sampled_from(unsettled))
         if retries.read(w, flow, offset) is None:
             row = flows.read(w, group, *place)
@@ -257,7 +257,7 @@ class Transactions(RuleBasedStateMachine):
         w = self.replica.w
         for (group, topic, partition), flow in self.flows.items():
             floor = groups.committed(w, group, topic, partition) or 0
-            key = flow_keys.flow_key(group, topic, partition)
+            key = flow_homes.rows_key(w, group, topic, partition)
             above = {
                 offset
                 for chunk, value in acks.scan(w, key)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
@@ -57,6 +58,15 @@ async def _groups(test, bus):
     await bus.seek_group("g", None, position)
     await bus.create_group("at-position", GroupDefinition(topics="a", start=position))
     await bus.pause_group("at-position")
+
+
+async def _undos(test, bus):
+    await bus.create_group("undone", GroupDefinition(topics="a", ordering="none", start="earliest"))
+    back = replace(await bus.group_position("undone"), undo_id=1)
+    await bus.seek_group("undone", None, "latest", undo_id=1)
+    await bus.publish("a", {"n": 1}, "k0")
+    await bus.settle([each.token for each in await bus.receive("undone")])
+    await bus.seek_group("undone", None, back)
 
 
 async def _topics(test, bus):
@@ -151,6 +161,7 @@ async def _measuring(test, bus):
 
 _STEPS = (
     _groups,
+    _undos,
     _topics,
     _replays,
     _access,

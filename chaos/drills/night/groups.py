@@ -164,6 +164,14 @@ class Group:
 
         await self._until_none_left("outcomes to store", unstored)
 
+    async def until_caught_up(self) -> None:
+        """Wait until the group has settled all records."""
+
+        async def unsettled() -> int:
+            return sum(lag.records for lag in await self._bus.lag(self.name, linearizable=True))
+
+        await self._until_none_left("records to settle", unsettled)
+
     def _add(self, kinds: Sequence[Kind]) -> range:
         self.kinds += kinds
         return range(len(self.kinds) - len(kinds), len(self.kinds))

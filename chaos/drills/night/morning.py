@@ -139,6 +139,23 @@ class Morning:
             group.ledger.release(len(group.kinds))
             await group.until_stored(Stage.MORNING)
 
+    async def seek_and_undo(self, group: Group) -> None:
+        """Skip all of a running group's records by mistake, and undo that after it has handled new ones.
+
+        The ledger shows at the end whether a finished or a parked record has run because of this.
+        """
+        async with self.phase("seek"):
+            moved = await self._command(f"group seek {group.name} --to latest --yes --json")
+            left = sum(each.retrying for each in (await self._bus.group(group.name)).partitions)
+            self._scene.require(not left, "seek-is-whole", f"{left:,} failed records are left after the seek")
+            await group.until_called(await group.publish_probes())
+            await group.until_caught_up()
+        async with self.phase("undo"):
+            former = json.loads(moved.splitlines()[-1])["former_position"]
+            await self._command(f"group seek {group.name} --to {former} --yes")
+            await group.until_called(await group.publish_probes())
+            await group.until_stored(Stage.MORNING)
+
     async def mend(self, group: Group, stage: Stage, prefix: str = "") -> None:
         """Run the command of a stage, check its count, and wait until its records are handled."""
         name, line, field = _REMEDIES[stage]

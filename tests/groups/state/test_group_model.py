@@ -9,17 +9,21 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.state.group_view import group_message
 from holdfast.cluster.state.limits import StateLimits
-from holdfast.storage import acks, flow_keys, flows, groups, retries
+from holdfast.storage import acks, flow_homes, flows, groups, retries
 from holdfast.storage.flows import FlowRow
-from holdfast.storage.port import Table
+from holdfast.storage.port import Table, Writer
 from holdfast.storage.retries import RetryRow, State
-from holdfast.v1 import bus_pb2
+from holdfast.v1 import bus_pb2, log_pb2
 from tests.support.group_kit import definition, drop, index, put, reshape, seek
 from tests.support.replica_kit import Replica, append, commit
 
-LIMITS = StateLimits(max_groups=2, max_members_per_group=2, max_members=3, max_flows=5, step_rows=3)
+# Without room for saved states, all rows that a seek sets aside are trash.
+LIMITS = StateLimits(
+    max_saved_rows=0, max_groups=2, max_members_per_group=2, max_members=3, max_flows=5, step_rows=3
+)
 NAMES = st.sampled_from(["g", "gg", "h"])
 MEMBERS = st.sampled_from(["a", "b", "c"])
 PARTITIONS = st.integers(0, 2)
@@ -237,7 +241,7 @@ class Comparison(RuleBasedStateMachine):
         group.flows[partition] = flow
 
         def write(replica: Replica) -> None:
-            w, key = replica.w, flow_keys.flow_key(name, 1, partition)
+            w, key = replica.w, flow_homes.rows_key(replica.w, name, 1, partition)
             for offset in range(END + 1):
                 retries.delete(w, key, offset)
             for offset in sorted(flow.waiting):
@@ -282,12 +286,17 @@ class Comparison(RuleBasedStateMachine):
         assert not goals
 
     def until_done(self, step: Callable[[], bool]) -> None:
-        """Repeat a bounded step while it says that there is more; none deletes more than it may."""
+        """Take a single step, and then delete the rows that it has set aside in bounded steps."""
         tables = (Table.RETRIES, Table.ACKS, Table.FLOWS, Table.OFFSETS)
         w = self.replicas[0].w
+        assert step()
+        assert not self.result.more
+        self.empty_trash(tables, w)
+
+    def empty_trash(self, tables: tuple[Table, ...], w: Writer) -> None:
         for _ in range(20):
             before = [w.count(table) for table in tables]
-            assert step()
+            assert not self.run(encode_op(log_pb2.Op(drop_saved={})))
             assert all(
                 had - w.count(table) <= LIMITS.step_rows for had, table in zip(before, tables, strict=True)
             )

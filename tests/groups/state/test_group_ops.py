@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from holdfast.cluster.levels import LATEST
 from holdfast.cluster.results import AnyRows, SameRetries
 from holdfast.cluster.state.events import GroupCreated, GroupDeleted
 from holdfast.cluster.state.group_view import group_message
@@ -22,12 +23,14 @@ from tests.support.settle_kit import PARK, above, flow, item, row_of, settle, wa
 LIMITS = StateLimits(
     max_groups=3, max_members_per_group=3, max_members=4, max_flows=6, step_rows=4, max_topics=9
 )
+#: Below feature level 12, seeks and deletions take several steps.
+in_steps = pytest.mark.parametrize("replica", [11], indirect=True)
 
 
 @pytest.fixture
-def replica() -> Replica:
+def replica(request: pytest.FixtureRequest) -> Replica:
     """Topic "t" with two partitions of ten records each."""
-    made = Replica(LIMITS)
+    made = Replica(LIMITS, level=getattr(request, "param", LATEST))
     made.topic("t", 2)
     made.do(append(1, [(0, 10), (1, 10)]))
     return made
@@ -393,6 +396,7 @@ def test_a_seek_clears_acks_and_retries_and_raises_the_fence(replica: Replica) -
     assert shown(replica).generation == fence
 
 
+@in_steps
 def test_a_long_seek_resumes_in_steps(replica: Replica) -> None:
     replica.do(put("g"))
     replica.do(commit("g", (1, 0, 2), (1, 1, 2)))
@@ -421,6 +425,7 @@ def test_a_long_seek_resumes_in_steps(replica: Replica) -> None:
     assert not replica.w.count(Table.ACKS)
 
 
+@in_steps
 def test_the_steps_of_a_seek_are_bounded_over_all_its_partitions(replica: Replica) -> None:
     replica.do(put("g"))
     replica.do(commit("g", (1, 0, 0), (1, 1, 0)))
@@ -471,6 +476,7 @@ def test_a_seek_works_on_a_group_without_a_definition(replica: Replica) -> None:
 # -- the end ---------------------------------------------------------------------------------
 
 
+@in_steps
 def test_deleting_a_group_removes_all_its_rows_in_steps(replica: Replica) -> None:
     replica.do(put("g"))
     replica.do(put("gg"))
@@ -490,6 +496,7 @@ def test_deleting_a_group_removes_all_its_rows_in_steps(replica: Replica) -> Non
     assert replica.refused(drop("g"))[0] == "UNKNOWN_GROUP"
 
 
+@in_steps
 def test_members_that_join_during_a_deletion_find_consistent_rows(replica: Replica) -> None:
     replica.do(put("g"))
     for partition in (0, 1):
@@ -513,6 +520,7 @@ def test_members_that_join_during_a_deletion_find_consistent_rows(replica: Repli
     assert not waiting(replica.w, "g")
 
 
+@in_steps
 def test_deleting_a_group_removes_its_rows_of_deleted_topics(replica: Replica) -> None:
     replica.do(put("g"))
     replica.do(settle("g", flow(offsets=[2, 4, 6], retries=[item(offset, PARK) for offset in (5, 7)])))
@@ -567,3 +575,17 @@ def test_topics_that_are_gone_are_not_shown(replica: Replica) -> None:
     assert [(p.topic, p.partition) for p in shown(replica).partitions] == [("t", 0), ("t", 1)]
     bare = group_message(replica.w, "g", members=False, partitions=False)
     assert not bare.partitions
+
+
+@pytest.mark.parametrize("op", [seek("g", (1, 0, 0), (1, 1, 10)), drop("g")], ids=["seek", "deletion"])
+def test_a_seek_and_a_deletion_take_one_entry_and_their_rows_count_no_more(
+    replica: Replica, op: bytes
+) -> None:
+    replica.do(put("g"))
+    for partition in (0, 1):
+        parked = [item(offset, PARK) for offset in range(2, 9)]
+        replica.do(settle("g", flow(partition=partition, offsets=[0, 9], retries=parked)))
+    assert not replica.do(op).more
+    assert (retries.count(replica.w), replica.w.count(Table.RETRIES)) == (0, 14)
+    replica.do(put("g"))
+    assert (above(replica.w, "g"), waiting(replica.w, "g")) == (set(), {})

@@ -122,6 +122,7 @@ CALLS: dict[str, Call] = {
     "Groups/GetGroup": Call(groups_pb2.GetGroupRequest(name="g"), ("consume g",)),
     "Groups/ListGroups": Call(groups_pb2.ListGroupsRequest(), free="everybody"),
     "Groups/SeekGroup": Call(groups_pb2.SeekGroupRequest(name="g", topic="in"), ("manage g",)),
+    "Groups/PreviewSeek": Call(groups_pb2.PreviewSeekRequest(name="g"), ("manage g",)),
     "Groups/PauseGroup": Call(groups_pb2.PauseGroupRequest(name="g"), ("manage g",)),
     "Groups/GetInFlight": Call(groups_pb2.GetInFlightRequest(group="g"), ("consume g",)),
     "Groups/DeleteGroup": Call(groups_pb2.DeleteGroupRequest(name="none"), ("manage none",)),

@@ -40,7 +40,7 @@ RELEASED = {
     "manage group:*": (GROUP, MANAGE_GROUP),
 }
 ADDED = {
-    "manage group:*": (FAILURES,),
+    "manage group:*": (FAILURES, "PreviewSeek"),
     "view topic:*": (TOPIC,),
     "view group:*": (GROUP, FAILURES),
     "view *": (TOPIC, GROUP, FAILURES),

@@ -1,0 +1,1 @@
+"""Plans and previews seeks and their undos, from stored rows."""

@@ -1,0 +1,301 @@
+"""The undo of a seek or a deletion restores which records were finished and parked."""
+
+import json
+import re
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from holdfast import GroupDefinition, Nack
+from holdfast.cluster.delivery.seeks import counts, plans
+from holdfast.cluster.state import limits
+from holdfast.errors import InvalidArgumentError
+from holdfast.storage import flow_homes, saved_flows
+from holdfast.storage.port import Table
+from holdfast.testing.broker import LocalBroker
+
+DAY = 86_400
+
+
+class Shop:
+    """Drives groups on the topic `t`, whose records hold their offsets."""
+
+    def __init__(self, commands):
+        self.run, self.bus, self.test, self._count = commands, commands.bus, commands.test, 0
+        for topic in ("t", "dead"):
+            self.bus.create_topic(topic, partitions=1)
+
+    def create(self, ordering="key", **more):
+        self.bus.create_group("g", GroupDefinition(topics="t", ordering=ordering, **more))
+
+    def publish(self, keys):
+        self.bus.publish_many("t", [{"n": self._count + at} for at in range(len(keys))], list(keys))
+        self._count += len(keys)
+
+    def work(self, group="g", **nacks):
+        """Settle all that the group gets, and return its offsets. A kind of nack names its offsets."""
+        got, kinds = [], {offset: kind for kind, offsets in nacks.items() for offset in offsets}
+        while received := self.bus.receive(group, wait=0.1, max_records=500):
+            pairs = [(it.token, kinds.get(it.record.offset)) for it in received]
+            got += [it.record.offset for it in received]
+            self.bus.settle(
+                [token for token, kind in pairs if not kind],
+                nacks=[Nack(token, "secret error", kind) for token, kind in pairs if kind],
+            )
+        self.test.advance(15)  # The caller leaves the group.
+        return sorted(got)
+
+    def stuck(self, **more):
+        """Make a group that has parked offset 1, and finished the others of 0 to 3."""
+        self.create(**more)
+        self.publish("abcd")
+        self.work(park=[1])
+
+    def way_back(self, line):
+        return re.search(r": (holdfast group (seek|create) .*)", self.run(f"{line} --yes").err)[1]
+
+    def parked(self, group="g"):
+        return [each.offset for each in self.bus.retries(group, parked=True)]
+
+    def read(self, look):
+        with self.test._bus._broker.store.read() as reader:
+            return look(reader)
+
+    def rows(self):
+        return self.read(lambda r: (r.count(Table.ACKS), r.count(Table.RETRIES)))
+
+
+@pytest.fixture
+def shop(commands):
+    return Shop(commands)
+
+
+@pytest.fixture
+def _level_11(monkeypatch):
+    monkeypatch.setattr("holdfast.testing.bus.LocalBroker", partial(LocalBroker, level=11))
+
+
+@pytest.fixture
+def _no_room(monkeypatch):
+    monkeypatch.setitem(limits._OF_LEVEL, 12, replace(limits.limits_of(12), max_saved_rows=2))
+
+
+@pytest.mark.parametrize("to", ["earliest", "latest"])
+@pytest.mark.parametrize("printer", ["the command", "changes"])
+def test_an_undo_restores_the_finished_and_the_parked_records(shop, to, printer):
+    shop.stuck()
+    shop.publish("e")
+    back = shop.way_back(f"group seek g --to {to}")
+    assert shop.parked() == []
+    back = back if printer == "the command" else shop.bus.changes("group:g")[0].undo[0]
+    said = shop.run(f"{back} --yes").err
+    assert f"brings back {'1 skipped record' if to == 'latest' else '0 skipped records'}," in said
+    assert "skips 0 unsettled records, and repeats 0 settled records" in said
+    assert (shop.parked(), shop.work()) == ([1], [4])
+    assert "warning" not in shop.run(f"{back} --yes").err
+    assert (shop.parked(), shop.work()) == ([1], []), "a repeated undo changes nothing"
+
+
+@pytest.mark.parametrize(("ordering", "again"), [("none", []), ("key", [3]), ("partition", [2, 3, 4])])
+def test_what_was_handled_since_stays_finished_unless_the_order_needs_it(shop, ordering, again):
+    shop.create(ordering)
+    shop.publish("ab")
+    back = shop.way_back("group seek g --to latest")
+    shop.publish("cbd")
+    assert shop.work() == [2, 3, 4]
+    preview = json.loads(shop.run(f"{back} --dry-run --json").out)
+    assert (preview["returned"], preview["again_for_order"]) == (2, len(again))
+    shop.run(f"{back} --yes")
+    assert shop.work() == [0, 1, *again]
+
+
+def test_what_the_budget_cannot_check_comes_again_and_is_counted(shop, monkeypatch):
+    monkeypatch.setattr(plans, "PLAN_WORK", 0)
+    shop.create()
+    shop.publish("a")
+    back = shop.way_back("group seek g --to latest")
+    shop.publish("bc")
+    shop.work()
+    assert "repeats 2 settled records" in shop.run(f"{back} --yes").err
+    assert shop.work() == [0, 1, 2]
+
+
+def test_parked_records_that_were_handled_since_stay_finished(shop, monkeypatch):
+    monkeypatch.setattr(plans, "STEP_ROWS", 8)
+    shop.create("none")
+    shop.publish("k" * 60)
+    shop.work(park=range(0, 60, 2))
+    back = shop.way_back("group seek g --to earliest")
+    shop.work(park=[20])
+    shop.run(f"{back} --yes")
+    assert (shop.parked(), shop.work()) == ([20], [])
+    assert [(it.floor, it.settled_above, it.retrying) for it in shop.bus.group("g").partitions] == [
+        (20, 39, 1)
+    ]
+
+
+def test_a_redriven_copy_that_a_seek_has_skipped_is_not_lost_by_the_undo(shop):
+    shop.create("none", dead_letter="dead")
+    shop.publish("ab")
+    shop.work(reject=[0])
+    shop.bus.redrive_dead_letters("dead", force=True)
+    back = shop.way_back("group seek g --to earliest")
+    assert shop.work(park=[0]) == [0, 1]
+    shop.run(f"{back} --yes")
+    assert shop.work() == [2]
+
+
+def test_an_undo_can_be_undone(shop):
+    shop.stuck()
+    back = shop.way_back("group seek g --to earliest")
+    shop.run(f"{shop.way_back(back)} --yes")
+    assert shop.work() == [0, 1, 2, 3]
+
+
+def test_a_seek_that_is_repeated_after_a_lost_answer_keeps_the_first_state(shop):
+    shop.stuck()
+    back = replace(shop.bus.group_position("g"), undo_id=7)
+    for _ in range(2):
+        shop.bus.seek_group("g", None, "latest", undo_id=7)
+    shop.bus.seek_group("g", None, back)
+    assert (shop.parked(), shop.work()) == ([1], [])
+
+
+@pytest.mark.parametrize("undo_id", [-1, 1 << 63, "7", 7])
+def test_a_bad_id_or_that_of_another_group_is_refused(shop, undo_id):
+    shop.stuck()
+    shop.bus.create_group("h", GroupDefinition(topics="t"))
+    shop.bus.delete_group("h", undo_id=7)
+    with pytest.raises(InvalidArgumentError, match="undo_id"):
+        shop.bus.seek_group("g", None, "latest", undo_id=undo_id)
+    assert shop.parked() == [1]
+
+
+def test_a_position_without_an_id_repeats_all_from_there_on(shop):
+    shop.stuck()
+    position = shop.bus.group_position("g")
+    shop.bus.seek_group("g", None, "latest")
+    shop.bus.seek_group("g", None, position)
+    assert shop.work() == [1, 2, 3]
+
+
+@pytest.mark.parametrize("name", ["g", "renamed"])
+def test_a_deleted_group_comes_back_with_its_records_under_any_name(shop, name):
+    shop.stuck()
+    shop.publish("be")
+    shop.run(shop.way_back("group delete g").replace("create g ", f"create {name} "))
+    shop.test.advance(2 * DAY)
+    assert (shop.parked(name), shop.work(name)) == ([1], [5])
+    shop.bus.restore_parked(name)
+    assert shop.work(name) == [1, 4]
+
+
+def test_a_group_that_is_created_again_with_an_order_keeps_its_parked_record_ahead(shop):
+    shop.stuck(ordering="none")
+    shop.publish("be")
+    shop.run(f"{shop.way_back('group delete g')} --ordering key")
+    assert (shop.parked(), shop.work()) == ([1], [5])
+
+
+def test_a_new_group_of_a_renamed_group_s_name_meets_none_of_its_rows(shop):
+    shop.stuck()
+    shop.run(shop.way_back("group delete g").replace("create g ", "create renamed "))
+    shop.test.advance(2 * DAY)
+    shop.create(start="earliest")
+    assert (shop.parked(), shop.work(), shop.parked("renamed")) == ([], [0, 1, 2, 3], [1])
+
+
+@pytest.mark.parametrize("way", ["seek", "delete and create"])
+def test_the_work_of_a_group_that_was_created_meanwhile_stays_finished(shop, way):
+    shop.stuck()
+    shop.publish("e")
+    create = shop.way_back("group delete g")
+    shop.create(start="latest")
+    shop.work()
+    shop.publish("f")
+    assert shop.work() == [5]
+    if way == "seek":
+        shop.run(f"group seek g --yes --to {re.search(r'position:[^ ]+', create)[0]}")
+    else:
+        shop.bus.delete_group("g")
+        shop.run(create)
+    assert (shop.parked(), shop.work()) == ([1], [4])
+
+
+@pytest.mark.parametrize("line", ["group seek g --to latest", "group delete g"])
+def test_a_state_is_kept_for_a_day_and_then_the_undo_warns_first(shop, line):
+    shop.stuck()
+    back = shop.way_back(line)
+    shop.test.advance(DAY - 600)
+    assert shop.rows() == (1, 1)
+    shop.test.advance(7_200)
+    assert shop.rows() == (0, 0)
+    assert shop.read(lambda r: (saved_flows.total(r), flow_homes.idle_retries(r))) == (0, 0)
+    assert "warning: this undo is not exact" in shop.run(back + " --yes" * ("seek" in line)).err
+    assert shop.work() == [1, 2, 3]
+
+
+@pytest.mark.usefixtures("_no_room")
+def test_without_room_both_the_seek_and_the_undo_say_so_before_they_act(shop):
+    shop.stuck()
+    seek = shop.run("group seek g --to latest", answer=True)
+    assert "no room" in seek.questions[0]
+    undo = shop.run(re.search(r": (holdfast group seek .*)", seek.err)[1], answer=True)
+    assert "this undo is not exact" in undo.questions[0]
+    assert shop.work() == [1, 2, 3]
+    shop.test.advance(3_600)
+    assert shop.rows() == (0, 0)
+
+
+def test_the_saved_rows_of_a_deleted_topic_go_with_it(shop):
+    shop.stuck()
+    shop.bus.seek_group("g", None, "earliest")
+    shop.work(park=[0, 2])
+    shop.bus.delete_topic("t")
+    shop.test.advance(600)
+    assert (shop.rows(), shop.read(flow_homes.idle_retries)) == ((0, 0), 0)
+    shop.test.advance(2 * DAY)
+    left = shop.read(lambda r: list(r.scan_keys(Table.CURSORS)))
+    assert not [key for key in left if re.match(rb"(home|reader|saved.*|trash)/", key)]
+
+
+def test_an_erase_takes_the_saved_error_of_its_record(shop):
+    shop.stuck()
+    back = shop.way_back("group seek g --to latest")
+    shop.bus.erase(["t"], "b")
+    shop.test.advance(600)
+    assert shop.rows()[1] == 0
+    shop.run(f"{back} --yes")
+    assert (shop.parked(), shop.work()) == ([], [])
+
+
+@pytest.mark.usefixtures("_level_11")
+def test_below_level_12_a_seek_warns_first_and_raises_its_floors_ahead_of_its_steps(shop, monkeypatch):
+    shop.create("none")
+    shop.publish("k" * 1_200)
+    shop.work(park=range(1_100))
+    broker, floors = shop.test._bus._broker, []
+    apply = broker.apply
+
+    def noting(framed):
+        result = apply(framed)
+        floors.append(shop.read(lambda r: next(iter(r.scan(Table.OFFSETS)))[1]))
+        return result
+
+    monkeypatch.setattr(broker, "apply", noting)
+    done = shop.run("group seek g --to latest", answer=True)
+    assert "not be exact below feature level 12" in done.questions[0]
+    assert "undo=" not in done.err
+    assert [int.from_bytes(each) for each in floors[:3]] == [0, 1_200, 1_200]
+    assert shop.rows() == (0, 0)
+
+
+def test_a_preview_respects_the_filter_and_says_when_it_has_stopped(shop, monkeypatch):
+    shop.create(where="json.n < 5")
+    shop.publish("k" * 20)
+    assert "skips 5 unsettled records," in shop.run("group seek g --to latest --dry-run").err
+    handled = shop.work()
+    assert f"repeats {len(handled)} settled" in shop.run("group seek g --to earliest --dry-run").err
+    monkeypatch.setattr(counts, "COUNT_WORK", 0)
+    assert "repeats up to 20 settled" in shop.run("group seek g --to earliest --dry-run").err
