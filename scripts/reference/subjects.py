@@ -65,7 +65,7 @@ SUBJECTS = (
         "groups",
         "Groups",
         "groups pausing lag group_position group_diagnosis find_records resolving "
-        "failed_counts failed_places",
+        "catching_up failed_counts failed_places",
     ),
     Subject("dead-letters", "Dead letters", "dead_letters dead_letter_requests"),
     Subject("timers", "Delays and schedules", "timers"),

@@ -217,6 +217,7 @@ def test_the_client_has_exactly_the_public_methods() -> None:
         "repair_route",
         "seek_route",
         "skip_in_route",
+        "wait_for_group",
         "wait_for_route",
         "explain_routes",
         "test_route",

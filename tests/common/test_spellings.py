@@ -51,6 +51,9 @@ POSITIONS = {
 WRONG_POSITIONS = {
     "noon": "'noon' is not 'earliest'",
     "-15x": "a relative time like 15m",
+    "2026-12": "like its start 2026-12-01T00:00:00Z",
+    "-1mo": "write days, like 30d",
+    "2 years ago": "write days, like 30d",
     "01/12/2026": "could be 1 December or 12 January",
     "9" * 5000: "too large for an offset",
     "cut:zz": "cut",
@@ -63,6 +66,7 @@ DELAYS = [
     ("delay", "1h 30min", 90 * MINUTE),
     ("delay", "4.1s", timedelta(milliseconds=4100)),
     ("delay", "1M", "minutes or months"),
+    ("delay", "1 month", "write days, like 30d"),
     ("delay", "1h30", "not a duration"),
     ("at", "15m", 15 * MINUTE),
     ("at", "+15m", 15 * MINUTE),

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from holdfast.errors import InvalidArgumentError
 from tests.support.advice import printed_commands, recipe
 
 NARROW = "--to out --where json.odd"
@@ -308,3 +309,10 @@ def test_the_undo_of_a_changed_route_applies_the_former_condition_to_later_recor
     advice.run("route set r -t in --to out --where '!json.odd' --yes")
     advice.follow(printed_commands(advice.run("changes route:r -n 1"), "route set"))
     assert advice.stored("out") == Counter([0, 3])
+
+
+@pytest.mark.parametrize("target", ["operator.{json.operator}", "operator.*"])
+async def test_a_target_that_depends_on_the_record_is_refused_with_the_way_out(client, test, target):
+    await client.create_topic("events")
+    with pytest.raises(InvalidArgumentError, match=r"one fixed target.*set a route for each target"):
+        await client.set_route("r", "events", to=target)

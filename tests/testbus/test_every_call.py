@@ -100,6 +100,7 @@ async def handlers_and_dead_letters(test, bus):
     running = asyncio.create_task(bus.run())
     await bus.publish("jobs", b"1")
     await test.settle()
+    assert not any(lag.records for lag in await bus.wait_for_group("works"))
     assert len([letter async for letter in bus.dead_letters("dead")]) == 1
     assert (await bus.redrive_dead_letters("dead", force=True)).redriven == 1
     await test.settle()
