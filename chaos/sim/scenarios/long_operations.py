@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -16,9 +16,11 @@ from holdfast.client.client import Client
 from holdfast.errors import HoldfastError, UnknownGroupError
 from holdfast.operations.repartition.move import move
 from holdfast.operations.repartition.start import start
-from holdfast.storage import cursors, topics
+from holdfast.storage import cursors, flow_keys, topics
+from holdfast.storage.port import Reader, Table
 
-_DAY_US = 86_400_000_000
+#: This is longer than a seek's former state is kept.
+_AHEAD_US = 2 * 86_400_000_000
 _RECORDS = range(24)
 _FAILED = frozenset(_RECORDS[::2])
 _NEW = range(100, 104)
@@ -95,8 +97,77 @@ class Operation:
             await bus.settle(odd, nacks=even)
             left -= len(received)
 
+    @contextmanager
+    def _stored_topic(self) -> Iterator[tuple[Reader, int]]:
+        """Yield the leader's rows and the topic's id, for work that clients cannot see."""
+        leader = self.cluster.leader()
+        assert leader is not None
+        with leader.store.read() as reader:
+            topic = topics.find(reader, self.name)
+            assert topic is not None
+            yield reader, topic.id
+
     async def _count(self, bus: Client, topic: str) -> int:
         return sum([record.value is not None async for record in bus.replay(topic, linearizable=True)])
+
+
+class _SeekForward(Operation):
+    kinds, effect = ("seek_group",), "at once"
+
+    async def act(self, bus: Client) -> None:
+        await bus.seek_group(self.name, to="latest")
+
+
+class _SeekBack(_SeekForward):
+    due = frozenset(_RECORDS)
+
+    async def act(self, bus: Client) -> None:
+        await bus.seek_group(self.name, to="earliest")
+
+
+class _UndoSeek(Operation):
+    """The failed records must be parked again, and those that were handled since the seek stay finished."""
+
+    kinds, effect = ("settle_saved", "seek_group"), "at once"
+
+    async def prepare(self, bus: Client) -> None:
+        await super().prepare(bus)
+        self._former = replace(await bus.group_position(self.name), undo_id=1)
+        await bus.seek_group(self.name, to="latest", undo_id=self._former.undo_id)
+        await self._publish(bus, _NEW)
+        while len(self.got) < len(_NEW):
+            await self._take(bus)
+        self.got.clear()
+
+    async def act(self, bus: Client) -> None:
+        await bus.seek_group(self.name, to=self._former)
+
+    async def left(self, bus: Client) -> int:
+        return len(_FAILED) - await super().left(bus)
+
+
+class _DeleteGroup(Operation):
+    """A new group of the same name must inherit no row."""
+
+    kinds, effect, due, has_worker = ("delete_group",), "at once", frozenset(_RECORDS), False
+
+    async def prepare(self, bus: Client) -> None:
+        await super().prepare(bus)
+        while (await bus.group(self.name)).members:
+            await asyncio.sleep(1)
+
+    async def act(self, bus: Client) -> None:
+        await bus.delete_group(self.name)
+
+    async def left(self, bus: Client) -> int:
+        try:
+            return 1 + await super().left(bus)
+        except UnknownGroupError:
+            return 0
+
+    async def finish(self, bus: Client) -> None:
+        await bus.create_group(self.name, self.definition)
+        await super().finish(bus)
 
 
 class _CreateAtPosition(Operation):
@@ -280,28 +351,46 @@ class _ShortenKeys(Operation):
         await bus.change_topic(self.name, idempotency_ttl="2s")
 
     async def left(self, bus: Client) -> int:
-        leader = self.cluster.leader()
-        assert leader is not None
-        with leader.store.read() as reader:
-            topic = topics.find(reader, self.name)
-            assert topic is not None
-            return cursors.idempotency_entries(reader, topic.id)
+        with self._stored_topic() as (reader, topic_id):
+            return cursors.idempotency_entries(reader, topic_id)
+
+
+@contextmanager
+def _clocks_ahead(cluster: SimCluster) -> Iterator[None]:
+    for node in cluster.nodes.values():
+        node.clock.wall_skew_us += _AHEAD_US
+    yield
+    for node in cluster.nodes.values():
+        node.clock.wall_skew_us -= _AHEAD_US
 
 
 class _RewindClock(_RetryAll):
     kinds, effect = ("rewind_clock",), "in the background"
 
     async def prepare(self, bus: Client) -> None:
-        self._turn_clocks(_DAY_US)
-        await super().prepare(bus)
-        self._turn_clocks(-_DAY_US)
-
-    def _turn_clocks(self, by_us: int) -> None:
-        for node in self.cluster.nodes.values():
-            node.clock.wall_skew_us += by_us
+        with _clocks_ahead(self.cluster):
+            await super().prepare(bus)
 
     async def act(self, bus: Client) -> None:
         await bus.rewind_clock()
+
+
+class _DropSaved(Operation):
+    """Deletes the rows that a seek has set aside. Rows from the far future expire, so a rewind starts it."""
+
+    kinds, effect = ("drop_saved",), "in the background"
+
+    async def prepare(self, bus: Client) -> None:
+        with _clocks_ahead(self.cluster):
+            await super().prepare(bus)
+            await bus.seek_group(self.name, to="latest")
+
+    async def act(self, bus: Client) -> None:
+        await bus.rewind_clock()
+
+    async def left(self, bus: Client) -> int:
+        with self._stored_topic() as (reader, topic_id):
+            return sum(flow_keys.split(key)[1] == topic_id for key in reader.scan_keys(Table.RETRIES))
 
 
 class _RepairRoute(Operation):
@@ -341,6 +430,10 @@ class _MoveGroup(Operation):
 
 
 OPERATIONS: dict[str, type[Operation]] = {
+    "seek-forward": _SeekForward,
+    "seek-back": _SeekBack,
+    "undo-seek": _UndoSeek,
+    "delete-group": _DeleteGroup,
     "create-at-position": _CreateAtPosition,
     "delete-topic": _DeleteTopic,
     "cancel-replay": _CancelReplay,
@@ -356,6 +449,7 @@ OPERATIONS: dict[str, type[Operation]] = {
     "compact": _Compact,
     "shorten-keys": _ShortenKeys,
     "rewind-clock": _RewindClock,
+    "drop-saved": _DropSaved,
     "repair-route": _RepairRoute,
     "move-group": _MoveGroup,
 }

@@ -69,7 +69,12 @@ WANTED: dict[str, set[str]] = {
     "the wrong record is blamed for a long call": {"wait_is_charged"},
     "the fast path": {"tail_ignores_key", "tail_ignores_options"},
     "a load in steps": {"load_misses_change", "step_skips_row", "load_loses_claims"},
-    "an operation is interrupted": {"position_apart", "rewind_needs_caller"},
+    "an operation is interrupted": {
+        "seek_clears_first",
+        "deletion_clears_first",
+        "position_apart",
+        "rewind_needs_caller",
+    },
     "pauses": {"pause_keeps_prefetch", "pause_dies_with_leader"},
     "recalls": {"removal_not_recalled", "recall_unmarked"},
     "compaction": {
@@ -181,6 +186,7 @@ def test_plans_are_kept_for_every_planted_bug() -> None:
         "queue_expelled",
         "tail_ignores_key",
         "load_misses_change",
+        "seek_clears_first",
     ]
 )
 @pytest.mark.parametrize("name", SABOTAGES)

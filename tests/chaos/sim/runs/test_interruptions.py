@@ -8,7 +8,7 @@ from holdfast.chaos.sim.scenarios.interruptions import BLOWS, Interruptions
 from holdfast.chaos.sim.scenarios.long_operations import OPERATIONS
 
 #: These operations have only one entry, unless a planted bug splits them.
-SINGLE = {"create-at-position"}
+SINGLE = {"seek-forward", "seek-back", "delete-group", "create-at-position"}
 
 
 @pytest.mark.release(but=[f"{name}-both" for name in OPERATIONS])
