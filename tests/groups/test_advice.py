@@ -49,13 +49,13 @@ def test_the_way_back_gives_each_record_once_if_no_worker_ran(shop, mistake, pri
 
 
 @pytest.mark.parametrize("printer", ["the command", "changes"])
-def test_the_way_back_from_one_topic_repeats_nothing(shop, printer):
+def test_the_way_back_from_one_topic_repeats_only_what_the_order_needs(shop, printer):
     printed = shop.run("group seek g --to latest -t eu --yes")
-    shop.publish("eu")
+    *_, behind_skipped = shop.publish("eu")  # Only the last of them shares a partition with skipped records.
     shop.publish("us")
     shop.received("g")
-    shop.follow(way_back(shop, printer, printed))
-    assert shop.received("g") == shop.count(*TOPICS)
+    assert "repeats 1 settled record (1 to keep the order)" in shop.follow(way_back(shop, printer, printed))
+    assert shop.received("g") == shop.count(*TOPICS) + Counter([behind_skipped])
 
 
 def test_the_present_position_repeats_only_what_was_handled_since(shop):
@@ -238,4 +238,7 @@ def test_the_seek_for_a_recreated_group_brings_what_came_since_the_deletion(
     handled.clear()
     advice.follow(seek.replace("POSITION", position), seconds=0)
     unsought = Counter(n for topic in TOPICS for n in advice.published[topic][-4:-2])
-    assert handled == advice.count(*TOPICS) - before + unsought
+    new = Counter(n for topic in TOPICS for n in advice.published[topic][-4:])
+    # From "earliest", the new group has handled all records. From "latest", it has missed some, and the order
+    # needs the later ones again.
+    assert handled == (advice.count(*TOPICS) - before + unsought if start == "latest" else new)
