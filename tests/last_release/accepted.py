@@ -144,3 +144,15 @@ ACCEPTED |= {
         "test_a_named_replay_sends_each_handler_only_its_own_topics[none]",
     )
 }
+ACCEPTED |= {
+    f"tests/groups/test_former_position.py::test_{name}": Accepted("correction", reason, message)
+    for name, reason, message in (
+        ("a_seek_is_undone_and_the_preview_counts_what_comes_again", "has a part `:undo=ID`", "undo="),
+        ("the_position_is_printed_even_if_the_seek_gets_no_answer", "has a part `:undo=ID`", "to move back"),
+        (
+            "the_preview_takes_a_position_whose_topics_are_deleted_as_the_seek_does",
+            'says "up to" only if it has not read all records',
+            "repeats 8 settled records",
+        ),
+    )
+}
