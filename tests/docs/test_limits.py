@@ -28,6 +28,7 @@ ROWS = {
     "members of all groups": "max_members",
     "partitions that a group reads, summed over all groups": "max_flows",
     "records that wait for a retry, in all groups": "max_retries",
+    "partitions, failed records and blocks of acks that are saved for undos": "max_saved_rows",
     "distance from a partition's oldest unsettled record to its newest settled record": "max_settled_ahead",
     "idempotency keys that a topic remembers": "max_idempotency_keys_per_topic",
     "idempotency keys of all topics": "max_idempotency_keys",
