@@ -217,6 +217,7 @@ _OTHER_WAY = "tests/contract compares this way to consume with handlers"
 EXCUSED = {
     "once": "it needs a real database; tests/contract runs its scenarios with both kinds of session",
     "activity": "it only reads the samples of the console's plots",
+    "wait_for_group": "it only reads, until the group has finished its records",
     "seek_effects": "it only reads",
     "failed_places": "it only reads, and the simulator restores all parked records by the same requests",
     "on_made": "it is called once, before the handler runs",
