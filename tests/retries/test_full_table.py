@@ -123,3 +123,28 @@ def test_the_reports_name_the_stop_and_their_command_helps(advice):
     advice.follow(printed_commands(advice.run("group describe g"), "group retry "), seconds=1)
     advice.wait(5)
     assert len(large.calls) == 120
+
+
+@pytest.mark.parametrize("ordering", ["none", "key"])
+def test_a_stopped_group_with_tenants_reaches_the_retries_beyond_max_unacked(advice, ordering):
+    """Such retries wait for the records before them, so those records must not wait for the retries."""
+    advice.topics("g", partitions=1)
+    handled, is_mended = [], False
+
+    @advice.test.subscriber(
+        "g", group="g", retry=AN_HOUR, ordering=ordering, fair_by="key", tenant_rate="12/m"
+    )
+    def work(value: int) -> None:
+        if value >= 20 and not is_mended:
+            raise ConnectionError
+        handled.append(value)
+
+    advice.bus.publish_many("g", list(range(120)), ["slow"] * 20 + [str(it) for it in range(100)])
+    advice.wait(15)
+    assert [it.reason for it in advice.bus.diagnose_group("g").stops] == ["cluster_retries"]
+    advice.run("group update g --max-unacked 8")
+    advice.test.restart_broker()
+    is_mended = True
+    advice.run("group retry g --all")
+    advice.wait(150)
+    assert sorted(handled) == list(range(120))
