@@ -186,7 +186,8 @@ async def test_a_tail_loses_no_match_when_the_cluster_fails_in_a_step(site, monk
 
     async def failing(*arguments, **options):
         async with aclosing(replay(*arguments, **options | {"end": 1})) as batches:
-            yield await anext(batches)
+            async for batch in batches:
+                yield batch
         raise UnavailableError("no broker answers")
 
     with monkeypatch.context() as patch:

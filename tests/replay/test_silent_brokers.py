@@ -1,4 +1,4 @@
-"""A following replay leaves a broker that is cut off or frozen, and no other; in virtual time."""
+"""A following replay leaves a broker that is cut off, frozen or full, and no other; in virtual time."""
 
 import asyncio
 from contextlib import aclosing
@@ -21,6 +21,10 @@ def scene(monkeypatch):
 def break_near(scene, fault):
     if fault == "cut off":
         scene.cut_off_near()
+    elif fault == "full":
+        scene.sim.nodes[scene.near].store.disk_free = 0
+    elif fault == "stalled disk":
+        scene.sim.nodes[scene.near].store.fsync = (100, 100)
     else:
         scene.freeze_near()
 
@@ -63,7 +67,39 @@ def test_replays_and_tables_leave_their_broker_within_five_seconds(scene, caplog
     assert ("has lost its leader" if fault == "cut off" else "does not answer") in warning
 
 
-@pytest.mark.parametrize("fault", ["cut off", "frozen"])
+@pytest.mark.parametrize(
+    ("role", "fault"),
+    [
+        ("follower", "full"),
+        ("follower", "stalled disk"),
+        ("follower", "frozen"),
+        ("leader", "cut off"),
+        ("leader", "frozen"),
+    ],
+)
+def test_old_and_new_replays_keep_up_with_a_publisher_through_a_fault(scene, role, fault):
+    if role == "leader":
+        scene.near = scene.sim.leader().node_id
+
+    async def program(bus, writer):
+        readers, sent = [follow(bus, source) for source in ("t", ["t"])], []
+        for number in range(32):
+            if number == 4:
+                assert set(scene.asked) == {scene.near}
+                break_near(scene, fault)
+                readers += [follow(bus, source) for source in ("t", ["t"])]
+            sent.append(b"%d" % number)
+            await writer.publish("t", sent[-1], key="k")
+            await asyncio.sleep(0.25)
+            assert all(len(sent) - len(seen) < 20 for seen, _ in readers[:2])
+        for seen, task in readers:
+            assert seen == sent
+            task.cancel()
+
+    scene.play(program)
+
+
+@pytest.mark.parametrize("fault", ["cut off", "frozen", "full"])
 def test_the_consoles_tail_leaves_its_broker_within_five_seconds(scene, fault):
     async def program(bus, writer):
         bus._connected._preferred = await bus._connected.near.find()
@@ -71,6 +107,8 @@ def test_the_consoles_tail_leaves_its_broker_within_five_seconds(scene, fault):
             while b"Following new records" not in await anext(events):
                 pass
             break_near(scene, fault)
+            if fault == "full":
+                await asyncio.sleep(2)  # The broker has to notice.
             async with asyncio.timeout(5):
                 await writer.publish("t", b"the news")
                 while b"the news" not in await anext(events):

@@ -10,6 +10,7 @@ import pytest
 import holdfast
 from holdfast.chaos.processes import LocalCluster
 from holdfast.v1.peer_pb2 import Hello
+from tests.support.console import next_event, serve
 from tests.support.waiting import eventually
 
 
@@ -64,11 +65,18 @@ async def test_readers_leave_a_failed_follower_within_five_seconds(cluster, cut_
     leader = await asyncio.to_thread(cluster.wait_leader)
     victim, other = (each for each in cluster.brokers if each != leader)
     addresses = [cluster.brokers[each].endpoint for each in (victim, other, leader)]
-    seen = [[], [], []]
+    seen = [[], [], [], []]
 
     async def follow(bus, source, values):
         async for record in bus.replay(source, follow=True):
             values.append(record.value)
+
+    async def follow_by_http(http, values):
+        async with http.stream("GET", "/v1/topics/t/records?follow=true") as response:
+            lines = response.aiter_lines()
+            while True:
+                if "data" in (event := await next_event(lines)):
+                    values.append(event["data"]["value"].encode())
 
     def follow_blocking(values):
         with holdfast.connect_sync(addresses[0]) as bus, closing(bus.replay("t", follow=True)) as records:
@@ -83,9 +91,11 @@ async def test_readers_leave_a_failed_follower_within_five_seconds(cluster, cut_
         direct = await stack.enter_async_context(holdfast.connect(addresses[0]))
         outside = await stack.enter_async_context(holdfast.connect(balanced, discover=False))
         table = await stack.enter_async_context(direct.table("t"))
+        http = await stack.enter_async_context(serve(addresses[0]))
         blocking = asyncio.ensure_future(asyncio.to_thread(follow_blocking, seen[0]))
         stack.callback(asyncio.create_task(follow(direct, ["t"], seen[1])).cancel)
         stack.callback(asyncio.create_task(follow(outside, "t", seen[2])).cancel)
+        stack.callback(asyncio.create_task(follow_by_http(http, seen[3])).cancel)
         await eventually(lambda: all(seen))
         if fault == "cut off":
             cut_off.add(victim)
@@ -93,6 +103,6 @@ async def test_readers_leave_a_failed_follower_within_five_seconds(cluster, cut_
             cluster.brokers[victim].pause()
         async with asyncio.timeout(5):
             await writer.publish("t", b"after", key="k")
-            await eventually(lambda: seen == [[b"before", b"after"]] * 3 and table["k"] == b"after")
+            await eventually(lambda: seen == [[b"before", b"after"]] * 4 and table["k"] == b"after")
         await blocking
-    assert caplog.text.count("so replays use another one") == 3
+    assert caplog.text.count("so replays use another one") == 4
