@@ -100,6 +100,13 @@ class Copies(Restores):
         left = max(deadline - cluster.world.now, _STEP_S)
         if not cluster.run_until(lambda: all(each == self._acked for each in readers), left):
             self.violate("replay-silent", f"a reader lacks a record, {_LEAVE_S:g} s after: {kind} {victim}")
+        # The last checks compare all brokers, so the victim must catch up.
+        if kind == "isolate":
+            cluster.network.heal_all()
+        else:
+            cluster.resume(victim)
+            self.front.resume(victim)
+        cluster.settle()
 
     def _start_copies(self) -> None:
         ids, staging = self.cluster.ids, self._staging
