@@ -144,6 +144,6 @@ def of_manual():
         for line in "\n".join(blocks).replace("\\\n", " ").splitlines():
             yield (
                 name,
-                re.sub(r'\s+#.*| \d(?=>)| "\$@"', "", re.sub(r"\$\([^()]*\)", _VALUE, line)),
+                re.sub(r'\s{2,}#.*| #[^\']*$| \d(?=>)| "\$@"', "", re.sub(r"\$\([^()]*\)", _VALUE, line)),
             )
         yield from ((name, code) for code in re.findall(r"`[^`\n]+`", prose))

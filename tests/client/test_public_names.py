@@ -36,6 +36,8 @@ PUBLIC = [
     "Cut",
     "Bookmark",
     "Resolved",
+    "ResolvedRecords",
+    "RestoredCount",
     "PayloadError",
     "decoder_for",
     "SyncTable",
