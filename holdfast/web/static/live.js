@@ -83,6 +83,7 @@ function markOld(cause) {
   const time = shown.at.toISOString().slice(11, 19);
   notice.textContent = `${cause} This page shows the last known state, of ${time} UTC.`;
   notice.hidden = !cause || Boolean(document.querySelector("[data-retry]"));
+  if (!notice.hidden) document.getElementById("unanswered")?.remove();
 }
 
 /** Fetch the page once, and return whether that worked. */
@@ -134,7 +135,7 @@ function watchForOutage(notice) {
       if (fresh.trim() !== notice.innerHTML.trim()) notice.innerHTML = fresh;
     } else if (isPassing(response) && document.getElementById("offline").hidden) {
       const problem = document.createElement("p");
-      Object.assign(problem, { className: "note bad", textContent: await problemOf(response) });
+      Object.assign(problem, { id: "unanswered", className: "note bad", textContent: await problemOf(response) });
       if (problem.textContent !== notice.textContent) notice.replaceChildren(problem);
     }
     return Boolean(response?.ok) && !hasOutage(document);

@@ -36,6 +36,33 @@ async def test_a_record_is_published_once_until_its_form_is_edited(page, bus, to
     assert sorted([record.value async for record in bus.replay(topic)]) == [b"refund 17", b"refund 18"]
 
 
+async def test_back_returns_to_all_that_was_typed_so_the_form_does_not_act_again(page, bus, topic):
+    await page.goto(f"/topics/{topic}/publish")
+    await page.locator("[name=key]").fill("ada")
+    await page.locator("[name=value]").fill("refund 17")
+    await press(page, "Publish")
+    await shows(page, "The record was published")
+    await page.go_back()
+    await expect(page.locator("[name=key]")).to_have_value("ada")
+    await shows(page, "--key ada")
+    await press(page, "Publish")
+    await shows(page, "it did not act again")
+    assert [record.key async for record in bus.replay(topic)] == [b"ada"]
+
+
+async def test_a_page_says_only_once_that_the_console_does_not_answer(page):
+    await page.clock.install()
+    await page.goto("/groups")
+    await page.route("**/outage", lambda route: route.abort())
+    await page.clock.fast_forward(5_000)
+    await expect(page.locator("#outage")).to_contain_text("does not answer", timeout=PATIENCE_MS)
+    await page.route("**/groups", lambda route: route.abort())
+
+    while "does not answer" not in await page.locator("#offline").text_content():
+        await page.clock.fast_forward(2_000)
+    assert (await page.locator("body").inner_text()).count("The console does not answer") == 1
+
+
 async def test_a_message_and_its_button_go_when_a_colleague_resumes_the_group(page, bus, topic):
     await bus.create_group(topic, GroupDefinition(topics=[topic]))
     await page.clock.install()
