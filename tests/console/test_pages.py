@@ -361,15 +361,28 @@ async def test_a_move_is_previewed_and_changes_nothing_before_it_is_confirmed(sh
     assert "holdfast group seek billing --to 2 --topic orders" in words(page)
     assert (await shop.bus.lag("billing"))[0].records == 2
     former = str(await shop.bus.group_position("billing"))
-    assert former in words(page)
+    assert former not in words(page), "a seek to that position would be no exact undo"
+    assert "Failed and parked records that are not skipped run again" in words(page)
     done = await shop.http.post("/groups/billing/move", data=hidden_fields(page), follow_redirects=True)
     assert (await shop.bus.lag("billing"))[0].records == 5
     way_back = html.unescape(re.search(r'href="([^"]*)">See the way back', done.text)[1])
     page = (await shop.http.get(way_back)).text
-    assert "0 records would be delivered again This undo brings back 0" in words(page)
+    assert "This undo brings back 0 skipped records, and repeats 0 settled records" in words(page)
     assert "would be skipped" not in words(page)
     await shop.http.post("/groups/billing/move", data=hidden_fields(page))
     assert str(await shop.bus.group_position("billing")) == former
+    page = (await shop.http.get(way_back)).text
+    assert ("was done already" in words(page), "Seek the group" in words(page)) == (True, False)
+
+
+async def test_an_undo_that_a_colleague_has_done_since_the_question_reports_no_success(shop):
+    await shop.bus.publish("orders", "skipped")
+    back = replace(await shop.bus.group_position("billing"), undo_id=7)
+    await shop.bus.seek_group("billing", None, "latest", undo_id=7)
+    page = await get(shop, "/groups/billing/move", to=str(back))
+    await shop.bus.seek_group("billing", None, back)
+    done = await shop.http.post("/groups/billing/move", data=hidden_fields(page), follow_redirects=True)
+    assert "The question is out of date" in words(done.text)
 
 
 async def test_the_preview_of_a_move_counts_and_shows_only_what_the_filter_lets_through(shop):

@@ -162,6 +162,17 @@ def test_a_seek_that_is_repeated_after_a_lost_answer_keeps_the_first_state(shop)
     assert (shop.parked(), shop.work()) == ([1], [])
 
 
+def test_a_repeated_undo_says_so_and_offers_no_way_back_that_would_repeat_records(shop):
+    shop.stuck()
+    back = shop.way_back("group seek g --to latest")
+    shop.run(f"{back} --yes")
+    said = shop.run(f"{back} --yes").err
+    newest = shop.run("changes group:g --limit 1").out
+    assert ("no undo: the position stayed" in newest, "holdfast group seek" in newest) == (True, False)
+    assert ("was done already" in said, "to move back" in said) == (True, False)
+    assert (shop.parked(), shop.work()) == ([1], [])
+
+
 @pytest.mark.parametrize("undo_id", [-1, 1 << 63, "7", 7])
 def test_a_bad_id_or_that_of_another_group_is_refused(shop, undo_id):
     shop.stuck()
