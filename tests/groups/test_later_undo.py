@@ -1,10 +1,12 @@
 """An undo keeps what was handled since, whatever else has happened to the group or its topics."""
 
 import json
+import re
 
 import pytest
 
 from holdfast import GroupDefinition
+from holdfast.errors import LimitExceededError
 from tests.groups.test_undo import Shop
 
 
@@ -76,3 +78,21 @@ def test_a_preview_applies_no_filter_to_a_topic_that_the_group_does_not_read(sho
     shop.create(where="json.n == 1")
     shop.bus.publish_many("dead", [{"n": n} for n in range(3)])
     assert [it.skipped for it in shop.bus.seek_effects("g", {("dead", 0): 3}).partitions] == [3]
+
+
+def test_a_refused_undo_of_another_group_leaves_no_work_in_the_state_of_a_living_group(shop, monkeypatch):
+    shop.stuck(ordering="none")
+    shop.publish("e")
+    back = shop.way_back("group seek g --to latest")
+    shop.bus.create_group("h", GroupDefinition(topics="t", ordering="none", start="earliest"))
+    shop.work("h", park=[1])
+    with monkeypatch.context() as patch:
+        patch.setattr("holdfast.cluster.state.saving.check_retry_room", _refuse)
+        with pytest.raises(LimitExceededError):
+            shop.bus.seek_group("h", None, re.search(r"position:[^ ]+", back)[0])
+    shop.run(f"{back} --yes")
+    assert (shop.parked(), shop.work()) == ([1], [4])
+
+
+def _refuse(*_):
+    raise LimitExceededError("no room")
