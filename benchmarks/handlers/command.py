@@ -8,6 +8,8 @@ the start of a publish to the call, at 100 records a second. Each figure is the 
 the systems take turns on new clusters. The run fails if a record is missing, if a promised order is broken,
 or if an exactly-once result is missing or stored twice.
 
+A request counts until its reply, which is the same record. On NATS, the two go through a stream each.
+
 A second table adds a cloud's delays to both systems: 2 ms for each fsync, and 1 ms for each round trip. These
 delays need root, strace and ip. They also take some processor time for each fsync and each packet.
 """
@@ -28,6 +30,7 @@ from benchmarks import disk
 from benchmarks.compare.runner import rotated
 from benchmarks.compare.table import OURS, number
 from benchmarks.handlers import delays
+from benchmarks.handlers.callers import measure_callers
 from benchmarks.handlers.measuring import measure
 from benchmarks.handlers.rows import ROWS
 from benchmarks.options import Option, parse_options, refuse
@@ -70,9 +73,14 @@ async def _run_system(system: str, names: Sequence[str], scale: float) -> dict[s
         try:
             await cluster.start()
             for name in dict.fromkeys(_measured_row(system, name) for name in names):
+                if ROWS[name].callers and system != OURS:
+                    continue
                 print(f"{system}, {name}: ", end="", file=sys.stderr, flush=True)
-                async with connect(cluster, name, ROWS[name]) as application:
-                    figures[name] = await measure(application, ROWS[name], scale)
+                if ROWS[name].callers:
+                    figures[name] = await measure_callers(cluster.addresses(), name, scale)
+                else:
+                    async with connect(cluster, name, ROWS[name]) as application:
+                        figures[name] = await measure(application, ROWS[name], scale)
                 print(number(figures[name]), file=sys.stderr)
         finally:
             await cluster.stop()

@@ -25,7 +25,7 @@ class Application(Protocol):
         """Publish a backlog."""
 
     async def publish(self, payment: Payment) -> None:
-        """Publish one record, and wait for its acknowledgement."""
+        """Publish one record, and wait for its acknowledgement. A request passes its reply to ``see``."""
 
     def handling(self, see: Callable[[Payment], None]) -> AbstractAsyncContextManager[None]:
         """Run a handler that calls ``see`` last. On exit, wait until its acknowledgements are stored."""

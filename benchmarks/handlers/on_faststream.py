@@ -6,6 +6,7 @@
 * NATS has no order by key. One task keeps the order, and more tasks do not help a handler that never waits.
 * NATS has no transactions. An exactly-once handler awaits a publish with a deduplicating id, and does not
   wait until its acknowledgement is stored. With 16 tasks, that handler keeps no order.
+* A reply goes to a second stream, which the caller reads with an ordered consumer, without acknowledgements.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import msgspec
 from fast_depends.msgspec import MsgSpecSerializer
 from faststream.nats import JStream, NatsBroker
 from nats.aio.client import Client as Connection
+from nats.aio.msg import Msg
 from nats.errors import NoRespondersError
 from nats.js.api import ConsumerInfo, StreamInfo
 from nats.js.errors import ServiceUnavailableError
@@ -49,12 +51,12 @@ class _Application:
     def __init__(self, broker: NatsBroker, connection: Connection, topic: str, row: Row) -> None:
         self._broker, self._connection, self._streams = broker, connection, connection.jetstream(timeout=30)
         self._topic, self._results, self._row = topic, f"{topic}-results", row
-        self._tasks: int = row.options.get("concurrency", 1) if row.exactly_once else 1
+        self._tasks: int = row.options.get("concurrency", 1) if row.exactly_once or row.replies else 1
         self.ordered = self._tasks == 1
 
     async def create(self) -> None:
         await self._create_stream(self._topic)
-        if self._row.exactly_once:
+        if self._row.exactly_once or self._row.replies:
             await self._create_stream(self._results)
         await self._streams.add_consumer(
             self._topic,
@@ -82,6 +84,12 @@ class _Application:
             await self._broker.publish(payment, self._results, headers, stream=self._results, timeout=30)
             see(payment)
 
+        async def answer(payment: Payment) -> None:
+            await self._broker.publish(payment, self._results, stream=self._results, timeout=30)
+
+        async def take_reply(message: Msg) -> None:
+            see(msgspec.json.decode(message.data, type=Payment))
+
         async def acknowledged() -> bool:
             return not (await self._consumer()).num_ack_pending
 
@@ -89,7 +97,9 @@ class _Application:
         subscribe = self._broker.subscriber(
             self._topic, _GROUP, stream=stream, max_workers=self._tasks, no_reply=True
         )
-        subscribe(copy if self._row.exactly_once else handle)
+        subscribe(answer if self._row.replies else copy if self._row.exactly_once else handle)
+        if self._row.replies:
+            await self._streams.subscribe(self._results, cb=take_reply, ordered_consumer=True)
         await self._broker.start()
         yield
         await until(acknowledged, 60, "NATS: storing the acknowledgements")

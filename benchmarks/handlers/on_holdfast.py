@@ -32,7 +32,10 @@ class _Application:
         await self._bus.publish_many(self._topic, payments, [payment.key for payment in payments])
 
     async def publish(self, payment: Payment) -> None:
-        await self._bus.publish(self._topic, payment, key=payment.key)
+        if self._row.replies:
+            self._see(await self._bus.request(self._topic, payment, payment.key, reply=Payment, timeout=30))
+        else:
+            await self._bus.publish(self._topic, payment, key=payment.key)
 
     @asynccontextmanager
     async def handling(self, see: Callable[[Payment], None]) -> AsyncIterator[None]:
@@ -43,8 +46,12 @@ class _Application:
             tx.publish(self._results, payment, key=payment.key)
             see(payment)
 
+        async def answer(payment: Payment) -> Payment:
+            return payment
+
+        self._see = see
         subscribe = self._bus.subscriber(self._topic, group=self._topic, **self._row.options)
-        subscribe(copy if self._row.exactly_once else handle)
+        subscribe(answer if self._row.replies else copy if self._row.exactly_once else handle)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._bus.run(signals=False))
             yield

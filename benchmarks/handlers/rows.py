@@ -32,6 +32,12 @@ class Row:
     peer_row: str | None = None
     #: Whether the records are published while the handler runs.
     live: bool = False
+    #: The number of processes that make requests. Only Holdfast runs such a row.
+    callers: int = 0
+
+    @property
+    def replies(self) -> bool:
+        return bool(self.options.get("reply"))
 
     @property
     def exactly_once(self) -> bool:
@@ -53,6 +59,7 @@ _KEYED = {
     "dead_letter": "dead",
 }
 _ONCE = {"semantics": "exactly_once"}
+_REPLY = {"reply": True}
 ROWS = {
     "readme": Row("by key, 16 at a time, as in the README", 20_000, _KEYED),
     "hot-key": Row("the same; one key has a fifth of the records", 20_000, _KEYED, 0.2, peer_row="readme"),
@@ -62,6 +69,9 @@ ROWS = {
     "once-by-key": Row("exactly once, by key, 16 at a time", 2_000, _KEYED | _ONCE),
     "once-serial": Row("exactly once, one at a time", 300, _ONCE),
     "latency": Row("from a publish to its handler, median", 200, _KEYED, live=True),
+    "request": Row("from a request to its reply, median", 200, _KEYED | _REPLY, live=True),
+    "callers": Row("requests of 16 processes", 16_000, _KEYED | _REPLY, callers=16),
+    "by-hand": Row("the same, with replies that the callers match themselves", 16_000, _KEYED, callers=16),
 }
 
 

@@ -46,6 +46,7 @@ ORDER = (
     "bad-night",
     "exactly-once",
     "exactly-once-postgres",
+    "requests",
     "parcels",
     "routing",
     "repartition",

@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
-from holdfast.client.model.handler_errors import RejectRecord
+from holdfast.client.model.handler_errors import UnsafeToAnswer
 from holdfast.client.model.times import Duration, seconds_of
 from holdfast.client.model.types import Record
 from holdfast.common.log_limit import LogLimit
@@ -59,7 +59,7 @@ _CLOCK_MARGIN = 600.0
 _CONTENDED = ("55P03", "40001")
 
 
-class MarkExpiredError(RejectRecord):
+class MarkExpiredError(UnsafeToAnswer):
     """Rejects a record whose mark may have been pruned, to prevent a repeated effect."""
 
 

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from holdfast.v1 import records_pb2 as holdfast_dot_v1_dot_records__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18holdfast/v1/topics.proto\x12\x0bholdfast.v1\x1a\x19holdfast/v1/records.proto\"\xd7\x01\n\x05Topic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\r\x12\x12\n\npartitions\x18\x03 \x01(\r\x12(\n\x06limits\x18\x04 \x01(\x0b\x32\x18.holdfast.v1.TopicLimits\x12\x15\n\rcreated_at_us\x18\x05 \x01(\x03\x12\x32\n\x0epartition_info\x18\x06 \x03(\x0b\x32\x1a.holdfast.v1.PartitionInfo\x12+\n\x08\x62\x61\x63klogs\x18\x07 \x03(\x0b\x32\x19.holdfast.v1.GroupBacklog\"\x89\x03\n\x0bTopicLimits\x12\x18\n\x10max_record_bytes\x18\x01 \x01(\r\x12\x14\n\x0cretention_ms\x18\x02 \x01(\x03\x12\x17\n\x0fretention_bytes\x18\x03 \x01(\x03\x12\x1a\n\x12idempotency_ttl_ms\x18\x04 \x01(\x03\x12\'\n\x08priority\x18\x05 \x01(\x0e\x32\x15.holdfast.v1.Priority\x12*\n\x07\x62\x61\x63klog\x18\x06 \x03(\x0b\x32\x19.holdfast.v1.BacklogLimit\x12\x1d\n\x10\x63ompact_after_ms\x18\x07 \x01(\x03H\x00\x88\x01\x01\x12\x1d\n\x10tombstone_ttl_ms\x18\x08 \x01(\x03H\x01\x88\x01\x01\x12\x1d\n\x10\x61rchive_after_ms\x18\t \x01(\x03H\x02\x88\x01\x01\x12\x16\n\tprotected\x18\n \x01(\x08H\x03\x88\x01\x01\x42\x13\n\x11_compact_after_msB\x13\n\x11_tombstone_ttl_msB\x13\n\x11_archive_after_msB\x0c\n\n_protected\"F\n\x0c\x42\x61\x63klogLimit\x12\r\n\x05group\x18\x01 \x01(\t\x12\x13\n\x0bmax_records\x18\x02 \x01(\x04\x12\x12\n\nmax_lag_ms\x18\x03 \x01(\x03\"v\n\x0cGroupBacklog\x12\r\n\x05group\x18\x01 \x01(\t\x12(\n\x05state\x18\x02 \x01(\x0e\x32\x19.holdfast.v1.BacklogState\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\x0e\n\x06lag_ms\x18\x04 \x01(\x03\x12\x0c\n\x04used\x18\x05 \x01(\x01\"t\n\rPartitionInfo\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\r\n\x05\x62ytes\x18\x04 \x01(\x03\x12\x17\n\x0fremoved_records\x18\x05 \x01(\x03\"\x98\x01\n\x12\x43reateTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\r\x12(\n\x06limits\x18\x03 \x01(\x0b\x32\x18.holdfast.v1.TopicLimits\x12\x15\n\rif_not_exists\x18\x04 \x01(\x08\x12\x1f\n\x17refuse_idempotency_keys\x18\x05 \x01(\x08\"3\n\x0fGetTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nto_publish\x18\x02 \x01(\x08\"\x13\n\x11ListTopicsRequest\"8\n\x12ListTopicsResponse\x12\"\n\x06topics\x18\x01 \x03(\x0b\x32\x12.holdfast.v1.Topic\"s\n\x12UpdateTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x06limits\x18\x02 \x01(\x0b\x32\x18.holdfast.v1.TopicLimits\x12\x12\n\npartitions\x18\x03 \x01(\r\x12\x11\n\tunchanged\x18\x04 \x03(\t\"\"\n\x12\x44\x65leteTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x15\n\x13\x44\x65leteTopicResponse\"4\n\x13\x43ompactTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07pass_id\x18\x02 \x01(\x0c\"\x91\x01\n\x14\x43ompactTopicResponse\x12\x0c\n\x04\x64one\x18\x01 \x01(\x08\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x17\n\x0fremoved_records\x18\x03 \x01(\x04\x12\x17\n\x0fkeyless_records\x18\x04 \x01(\x04\x12\x14\n\x0coffsets_done\x18\x05 \x01(\x04\x12\x15\n\roffsets_total\x18\x06 \x01(\x04*\x9d\x01\n\x0c\x42\x61\x63klogState\x12\x1d\n\x19\x42\x41\x43KLOG_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14\x42\x41\x43KLOG_STATE_LIMITS\x10\x01\x12\x1a\n\x16\x42\x41\x43KLOG_STATE_NO_GROUP\x10\x02\x12\x1a\n\x16\x42\x41\x43KLOG_STATE_NOT_READ\x10\x03\x12\x1c\n\x18\x42\x41\x43KLOG_STATE_NO_MEMBERS\x10\x04\x32\xc4\x03\n\x06Topics\x12\x42\n\x0b\x43reateTopic\x12\x1f.holdfast.v1.CreateTopicRequest\x1a\x12.holdfast.v1.Topic\x12<\n\x08GetTopic\x12\x1c.holdfast.v1.GetTopicRequest\x1a\x12.holdfast.v1.Topic\x12M\n\nListTopics\x12\x1e.holdfast.v1.ListTopicsRequest\x1a\x1f.holdfast.v1.ListTopicsResponse\x12\x42\n\x0bUpdateTopic\x12\x1f.holdfast.v1.UpdateTopicRequest\x1a\x12.holdfast.v1.Topic\x12P\n\x0b\x44\x65leteTopic\x12\x1f.holdfast.v1.DeleteTopicRequest\x1a .holdfast.v1.DeleteTopicResponse\x12S\n\x0c\x43ompactTopic\x12 .holdfast.v1.CompactTopicRequest\x1a!.holdfast.v1.CompactTopicResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18holdfast/v1/topics.proto\x12\x0bholdfast.v1\x1a\x19holdfast/v1/records.proto\"\xd7\x01\n\x05Topic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\r\x12\x12\n\npartitions\x18\x03 \x01(\r\x12(\n\x06limits\x18\x04 \x01(\x0b\x32\x18.holdfast.v1.TopicLimits\x12\x15\n\rcreated_at_us\x18\x05 \x01(\x03\x12\x32\n\x0epartition_info\x18\x06 \x03(\x0b\x32\x1a.holdfast.v1.PartitionInfo\x12+\n\x08\x62\x61\x63klogs\x18\x07 \x03(\x0b\x32\x19.holdfast.v1.GroupBacklog\"\xb3\x03\n\x0bTopicLimits\x12\x18\n\x10max_record_bytes\x18\x01 \x01(\r\x12\x14\n\x0cretention_ms\x18\x02 \x01(\x03\x12\x17\n\x0fretention_bytes\x18\x03 \x01(\x03\x12\x1a\n\x12idempotency_ttl_ms\x18\x04 \x01(\x03\x12\'\n\x08priority\x18\x05 \x01(\x0e\x32\x15.holdfast.v1.Priority\x12*\n\x07\x62\x61\x63klog\x18\x06 \x03(\x0b\x32\x19.holdfast.v1.BacklogLimit\x12\x1d\n\x10\x63ompact_after_ms\x18\x07 \x01(\x03H\x00\x88\x01\x01\x12\x1d\n\x10tombstone_ttl_ms\x18\x08 \x01(\x03H\x01\x88\x01\x01\x12\x1d\n\x10\x61rchive_after_ms\x18\t \x01(\x03H\x02\x88\x01\x01\x12\x16\n\tprotected\x18\n \x01(\x08H\x03\x88\x01\x01\x12\x18\n\x0breply_group\x18\x0b \x01(\tH\x04\x88\x01\x01\x42\x13\n\x11_compact_after_msB\x13\n\x11_tombstone_ttl_msB\x13\n\x11_archive_after_msB\x0c\n\n_protectedB\x0e\n\x0c_reply_group\"F\n\x0c\x42\x61\x63klogLimit\x12\r\n\x05group\x18\x01 \x01(\t\x12\x13\n\x0bmax_records\x18\x02 \x01(\x04\x12\x12\n\nmax_lag_ms\x18\x03 \x01(\x03\"v\n\x0cGroupBacklog\x12\r\n\x05group\x18\x01 \x01(\t\x12(\n\x05state\x18\x02 \x01(\x0e\x32\x19.holdfast.v1.BacklogState\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\x0e\n\x06lag_ms\x18\x04 \x01(\x03\x12\x0c\n\x04used\x18\x05 \x01(\x01\"t\n\rPartitionInfo\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\r\n\x05\x62ytes\x18\x04 \x01(\x03\x12\x17\n\x0fremoved_records\x18\x05 \x01(\x03\"\x98\x01\n\x12\x43reateTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\r\x12(\n\x06limits\x18\x03 \x01(\x0b\x32\x18.holdfast.v1.TopicLimits\x12\x15\n\rif_not_exists\x18\x04 \x01(\x08\x12\x1f\n\x17refuse_idempotency_keys\x18\x05 \x01(\x08\"3\n\x0fGetTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nto_publish\x18\x02 \x01(\x08\"\x13\n\x11ListTopicsRequest\"8\n\x12ListTopicsResponse\x12\"\n\x06topics\x18\x01 \x03(\x0b\x32\x12.holdfast.v1.Topic\"s\n\x12UpdateTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x06limits\x18\x02 \x01(\x0b\x32\x18.holdfast.v1.TopicLimits\x12\x12\n\npartitions\x18\x03 \x01(\r\x12\x11\n\tunchanged\x18\x04 \x03(\t\"\"\n\x12\x44\x65leteTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x15\n\x13\x44\x65leteTopicResponse\"4\n\x13\x43ompactTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07pass_id\x18\x02 \x01(\x0c\"\x91\x01\n\x14\x43ompactTopicResponse\x12\x0c\n\x04\x64one\x18\x01 \x01(\x08\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x17\n\x0fremoved_records\x18\x03 \x01(\x04\x12\x17\n\x0fkeyless_records\x18\x04 \x01(\x04\x12\x14\n\x0coffsets_done\x18\x05 \x01(\x04\x12\x15\n\roffsets_total\x18\x06 \x01(\x04*\x9d\x01\n\x0c\x42\x61\x63klogState\x12\x1d\n\x19\x42\x41\x43KLOG_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14\x42\x41\x43KLOG_STATE_LIMITS\x10\x01\x12\x1a\n\x16\x42\x41\x43KLOG_STATE_NO_GROUP\x10\x02\x12\x1a\n\x16\x42\x41\x43KLOG_STATE_NOT_READ\x10\x03\x12\x1c\n\x18\x42\x41\x43KLOG_STATE_NO_MEMBERS\x10\x04\x32\xc4\x03\n\x06Topics\x12\x42\n\x0b\x43reateTopic\x12\x1f.holdfast.v1.CreateTopicRequest\x1a\x12.holdfast.v1.Topic\x12<\n\x08GetTopic\x12\x1c.holdfast.v1.GetTopicRequest\x1a\x12.holdfast.v1.Topic\x12M\n\nListTopics\x12\x1e.holdfast.v1.ListTopicsRequest\x1a\x1f.holdfast.v1.ListTopicsResponse\x12\x42\n\x0bUpdateTopic\x12\x1f.holdfast.v1.UpdateTopicRequest\x1a\x12.holdfast.v1.Topic\x12P\n\x0b\x44\x65leteTopic\x12\x1f.holdfast.v1.DeleteTopicRequest\x1a .holdfast.v1.DeleteTopicResponse\x12S\n\x0c\x43ompactTopic\x12 .holdfast.v1.CompactTopicRequest\x1a!.holdfast.v1.CompactTopicResponseB\'\n\x0bholdfast.v1P\x01Z\x16holdfast/v1;holdfastv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,36 +33,36 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'holdfast.v1.topics_pb2', _g
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013holdfast.v1P\001Z\026holdfast/v1;holdfastv1'
-  _globals['_BACKLOGSTATE']._serialized_start=1658
-  _globals['_BACKLOGSTATE']._serialized_end=1815
+  _globals['_BACKLOGSTATE']._serialized_start=1700
+  _globals['_BACKLOGSTATE']._serialized_end=1857
   _globals['_TOPIC']._serialized_start=69
   _globals['_TOPIC']._serialized_end=284
   _globals['_TOPICLIMITS']._serialized_start=287
-  _globals['_TOPICLIMITS']._serialized_end=680
-  _globals['_BACKLOGLIMIT']._serialized_start=682
-  _globals['_BACKLOGLIMIT']._serialized_end=752
-  _globals['_GROUPBACKLOG']._serialized_start=754
-  _globals['_GROUPBACKLOG']._serialized_end=872
-  _globals['_PARTITIONINFO']._serialized_start=874
-  _globals['_PARTITIONINFO']._serialized_end=990
-  _globals['_CREATETOPICREQUEST']._serialized_start=993
-  _globals['_CREATETOPICREQUEST']._serialized_end=1145
-  _globals['_GETTOPICREQUEST']._serialized_start=1147
-  _globals['_GETTOPICREQUEST']._serialized_end=1198
-  _globals['_LISTTOPICSREQUEST']._serialized_start=1200
-  _globals['_LISTTOPICSREQUEST']._serialized_end=1219
-  _globals['_LISTTOPICSRESPONSE']._serialized_start=1221
-  _globals['_LISTTOPICSRESPONSE']._serialized_end=1277
-  _globals['_UPDATETOPICREQUEST']._serialized_start=1279
-  _globals['_UPDATETOPICREQUEST']._serialized_end=1394
-  _globals['_DELETETOPICREQUEST']._serialized_start=1396
-  _globals['_DELETETOPICREQUEST']._serialized_end=1430
-  _globals['_DELETETOPICRESPONSE']._serialized_start=1432
-  _globals['_DELETETOPICRESPONSE']._serialized_end=1453
-  _globals['_COMPACTTOPICREQUEST']._serialized_start=1455
-  _globals['_COMPACTTOPICREQUEST']._serialized_end=1507
-  _globals['_COMPACTTOPICRESPONSE']._serialized_start=1510
-  _globals['_COMPACTTOPICRESPONSE']._serialized_end=1655
-  _globals['_TOPICS']._serialized_start=1818
-  _globals['_TOPICS']._serialized_end=2270
+  _globals['_TOPICLIMITS']._serialized_end=722
+  _globals['_BACKLOGLIMIT']._serialized_start=724
+  _globals['_BACKLOGLIMIT']._serialized_end=794
+  _globals['_GROUPBACKLOG']._serialized_start=796
+  _globals['_GROUPBACKLOG']._serialized_end=914
+  _globals['_PARTITIONINFO']._serialized_start=916
+  _globals['_PARTITIONINFO']._serialized_end=1032
+  _globals['_CREATETOPICREQUEST']._serialized_start=1035
+  _globals['_CREATETOPICREQUEST']._serialized_end=1187
+  _globals['_GETTOPICREQUEST']._serialized_start=1189
+  _globals['_GETTOPICREQUEST']._serialized_end=1240
+  _globals['_LISTTOPICSREQUEST']._serialized_start=1242
+  _globals['_LISTTOPICSREQUEST']._serialized_end=1261
+  _globals['_LISTTOPICSRESPONSE']._serialized_start=1263
+  _globals['_LISTTOPICSRESPONSE']._serialized_end=1319
+  _globals['_UPDATETOPICREQUEST']._serialized_start=1321
+  _globals['_UPDATETOPICREQUEST']._serialized_end=1436
+  _globals['_DELETETOPICREQUEST']._serialized_start=1438
+  _globals['_DELETETOPICREQUEST']._serialized_end=1472
+  _globals['_DELETETOPICRESPONSE']._serialized_start=1474
+  _globals['_DELETETOPICRESPONSE']._serialized_end=1495
+  _globals['_COMPACTTOPICREQUEST']._serialized_start=1497
+  _globals['_COMPACTTOPICREQUEST']._serialized_end=1549
+  _globals['_COMPACTTOPICRESPONSE']._serialized_start=1552
+  _globals['_COMPACTTOPICRESPONSE']._serialized_end=1697
+  _globals['_TOPICS']._serialized_start=1860
+  _globals['_TOPICS']._serialized_end=2312
 # @@protoc_insertion_point(module_scope)

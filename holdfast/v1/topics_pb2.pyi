@@ -39,7 +39,7 @@ class Topic(_message.Message):
     def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[TopicLimits, _Mapping]] = ..., created_at_us: _Optional[int] = ..., partition_info: _Optional[_Iterable[_Union[PartitionInfo, _Mapping]]] = ..., backlogs: _Optional[_Iterable[_Union[GroupBacklog, _Mapping]]] = ...) -> None: ...
 
 class TopicLimits(_message.Message):
-    __slots__ = ("max_record_bytes", "retention_ms", "retention_bytes", "idempotency_ttl_ms", "priority", "backlog", "compact_after_ms", "tombstone_ttl_ms", "archive_after_ms", "protected")
+    __slots__ = ("max_record_bytes", "retention_ms", "retention_bytes", "idempotency_ttl_ms", "priority", "backlog", "compact_after_ms", "tombstone_ttl_ms", "archive_after_ms", "protected", "reply_group")
     MAX_RECORD_BYTES_FIELD_NUMBER: _ClassVar[int]
     RETENTION_MS_FIELD_NUMBER: _ClassVar[int]
     RETENTION_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -50,6 +50,7 @@ class TopicLimits(_message.Message):
     TOMBSTONE_TTL_MS_FIELD_NUMBER: _ClassVar[int]
     ARCHIVE_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     PROTECTED_FIELD_NUMBER: _ClassVar[int]
+    REPLY_GROUP_FIELD_NUMBER: _ClassVar[int]
     max_record_bytes: int
     retention_ms: int
     retention_bytes: int
@@ -60,7 +61,8 @@ class TopicLimits(_message.Message):
     tombstone_ttl_ms: int
     archive_after_ms: int
     protected: bool
-    def __init__(self, max_record_bytes: _Optional[int] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., idempotency_ttl_ms: _Optional[int] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., backlog: _Optional[_Iterable[_Union[BacklogLimit, _Mapping]]] = ..., compact_after_ms: _Optional[int] = ..., tombstone_ttl_ms: _Optional[int] = ..., archive_after_ms: _Optional[int] = ..., protected: bool = ...) -> None: ...
+    reply_group: str
+    def __init__(self, max_record_bytes: _Optional[int] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., idempotency_ttl_ms: _Optional[int] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., backlog: _Optional[_Iterable[_Union[BacklogLimit, _Mapping]]] = ..., compact_after_ms: _Optional[int] = ..., tombstone_ttl_ms: _Optional[int] = ..., archive_after_ms: _Optional[int] = ..., protected: bool = ..., reply_group: _Optional[str] = ...) -> None: ...
 
 class BacklogLimit(_message.Message):
     __slots__ = ("group", "max_records", "max_lag_ms")

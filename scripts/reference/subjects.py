@@ -27,8 +27,8 @@ SUBJECTS = (
         "publishing",
         "Publishing",
         "publishing transaction appender",
-        "Client.publish Client.send Client.publish_many Client.flush Client.drain Client.transaction "
-        "Ack BatchAck PublishSummary Transaction",
+        "Client.publish Client.send Client.publish_many Client.request Client.flush Client.drain "
+        "Client.transaction Ack BatchAck PublishSummary Transaction",
     ),
     Subject(
         "handlers",

@@ -266,3 +266,22 @@ async def test_a_worker_may_only_relay(worker):
     relay.include(Database(sessionmaker(), MetaData()))
     async with empty_cluster() as bus:
         assert len(await apply(bus, FILE)) == 3
+
+
+@pytest.mark.parametrize(
+    ("section", "hours"), [("", 24), ('[topics."replies:orders"]\nretention = "2h"\n', 2)]
+)
+async def test_a_replying_handler_gets_its_topic_of_replies(worker, section, hours):
+    worker(reply=True)
+    async with empty_cluster() as bus:
+        await apply(bus, FILE + section)
+        topic = await bus.topic("replies:orders")
+        assert (topic.reply_group, topic.retention_ms, topic.retention_bytes) == (
+            "billing",
+            hours * 3_600_000,
+            1 << 30,
+        )
+        assert await passes(bus, FILE + section, strict=True)
+        assert await passes(bus, (await exported(bus))[0], strict=True)
+        with pytest.raises(ConfigurationError, match="the handlers of group billing reply here"):
+            await planned(bus, FILE + '[topics."replies:orders"]\nreply_group = "other"\n')

@@ -245,6 +245,7 @@ def test_the_client_has_exactly_the_public_methods() -> None:
         "retry_record",
         "dead_letter_record",
         "discard_record",
+        "request",
         "resolve_records",
         "failed_places",
         "ready",

@@ -1,7 +1,6 @@
 """Each recipe of "Common tasks" does what the page says."""
 
 import asyncio
-import contextlib
 import logging
 from datetime import UTC, datetime, timedelta
 
@@ -116,15 +115,10 @@ async def test_each_caller_gets_its_own_result():
     async def build(task):
         return {"of": task["id"]}
 
-    async with embedded() as bus:
-        for topic in ("reports", "report-results"):
-            await bus.create_topic(topic, retention="1d")
-        code = "\n".join(blocks(PAGE, "Get a task's result"))
-        names = await run_block(code, bus=bus, build=build, asyncio=asyncio, contextlib=contextlib)
-        running = asyncio.create_task(bus.run(signals=False))
+    bus = holdfast.connect()
+    names = await run_block("\n".join(blocks(PAGE, "Get a task's result")), bus=bus, build=build)
+    async with TestBus(bus):
         assert await asyncio.gather(*map(names["run_report"], "abc")) == [{"of": each} for each in "abc"]
-        bus.stop()
-        await running
 
 
 @pytest.fixture

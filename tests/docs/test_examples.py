@@ -19,7 +19,7 @@ EXPECTED = {
     "publish_replay.py": "between 6 and 9 o'clock: 30 readings of 10 sensors",
     "consumer_group.py": "billed all 200 orders",
     "handlers.py": "done: 4 parcels, the lamp before the bulb",
-    "request_reply.py": 'service is down\nlamp: {"cents":4900}, bulb: {"cents":350}',
+    "request_reply.py": "lamp Price(cents=4900)\nwe sell no piano",
     "sync_client.py": "done: remember the milk",
     "embedded.py": "0 hello from inside",
 }

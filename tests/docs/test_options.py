@@ -13,7 +13,9 @@ PAGE = (Path(__file__).resolve().parents[2] / "docs" / "build" / "handlers.md").
 
 def test_every_option_is_described() -> None:
     named = set(re.findall(r"^ +([a-z_]+): ", subscriber.__doc__, re.MULTILINE))
-    assert {field.name for field in fields(Options)} - named == {"is_serial"}, "it follows from concurrency"
+    assert {field.name for field in fields(Options)} - named == {"is_serial", "commit_mark"}, (
+        "they follow from concurrency and once"
+    )
 
 
 def test_defaults_are_those_of_the_code() -> None:

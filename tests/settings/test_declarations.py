@@ -39,7 +39,7 @@ def test_definitions_and_handlers_take_the_settings_of_groups():
     assert arguments(holdfast.GroupDefinition) == names
     assert arguments(holdfast.Retry) == set(RETRY_SETTINGS)
     assert names - arguments(holdfast.subscriber) == NOT_FOR_HANDLERS
-    assert arguments(holdfast.subscriber) - {"on_made"} == arguments(Options) - {"is_serial"}
+    assert arguments(holdfast.subscriber) - {"on_made"} == arguments(Options) - {"is_serial", "commit_mark"}
 
 
 def test_the_messages_have_exactly_the_declared_fields():

@@ -112,3 +112,29 @@ def test_querysets_are_many_values_and_keys():
         for topic in ("outbox", "direct"):
             found = [(record.key, record.value) for record in test.records(topic)]
             assert found == [(b"seeds", b'{"topic":"seeds"}')] * 2
+
+
+def test_a_reply_or_a_rejection_commits_with_its_mark():
+    import holdfast
+    from holdfast.integrations.django import bus, publish, subscriber
+    from holdfast.testing.django import project_test_bus
+
+    calls = []
+
+    @subscriber("debits", group="wallets", once=True, reply=True)
+    def debit(name: str) -> str:
+        calls.append(name)
+        publish("receipts", name)
+        if name == "poor":
+            raise holdfast.RejectRecord("no money")
+        return name.upper()
+
+    with project_test_bus() as test:
+        test.create_topic("receipts", 1)
+        assert bus.request("debits", "ada", reply=str) == "ADA"
+        with pytest.raises(holdfast.errors.RequestRejectedError, match="no money"):
+            bus.request("debits", "poor")
+        bus.seek_group("wallets", None, "earliest")
+        test.settle()
+        assert (calls, len(test.records("replies:debits"))) == (["ada", "poor"], 2)
+        assert [record.value for record in test.records("receipts")] == [b"ada"]

@@ -96,8 +96,13 @@ async def handlers_and_dead_letters(test, bus):
     async def work(value: bytes) -> None:
         pass
 
+    @bus.subscriber("questions", group="answers", reply=True)
+    async def answer(value: bytes) -> bytes:
+        return value
+
     bus.include(work)
     running = asyncio.create_task(bus.run())
+    assert await bus.request("questions", b"1") == b"1"
     await bus.publish("jobs", b"1")
     await test.settle()
     assert not any(lag.records for lag in await bus.wait_for_group("works"))

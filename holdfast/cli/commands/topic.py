@@ -265,6 +265,8 @@ def _describe(topic: TopicInfo) -> Iterator[Text]:
         kept += f"; priority {topic.priority}"
     if topic.protected:
         kept += "; protected"
+    if topic.reply_group:
+        kept += f"; has the replies of group {topic.reply_group}"
     yield f"{topic.name}: {topic.partitions} {many}; {kept}"
     yield from describe_limits(topic)
     if topic.partition_info:

@@ -435,6 +435,14 @@ def decoded_extent(batch: Batch) -> tuple[int, int]:
     return batch.offsets[0] - batch._pick[0], batch._columns.size
 
 
+def records_with(batch: Batch, mark: bytes) -> Iterator[tuple[bytes | None, bytes, Headers]]:
+    """Yield the key, value and headers of the records whose headers contain these bytes; decode no others."""
+    if (column := batch._columns.header_column) is not None:
+        for index, headers in column.containing(mark):
+            if index in batch._pick:
+                yield *batch._columns.key_and_value(index), headers
+
+
 def select_copies(batch: Batch, keeps: Callable[[Headers], bool]) -> Batch:
     """Return a batch without the redriven copies that a test of their headers rejects."""
     if not may_have_copies(batch._columns):
@@ -492,6 +500,7 @@ class TopicInfo:
     tombstone_ttl_ms: int = 0
     archive_after_ms: int = 0
     protected: bool = False
+    reply_group: str = ""
 
     @property
     def max_record(self) -> int | None:

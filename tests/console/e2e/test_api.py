@@ -10,6 +10,7 @@ import pytest
 from cloudevents.core.bindings import http as binding
 from cloudevents.core.v1.event import CloudEvent
 
+import holdfast
 from holdfast import GroupDefinition
 from holdfast.web.api import json_limits as counting
 from holdfast.web.api import replay
@@ -421,3 +422,29 @@ async def test_a_browser_cannot_run_a_value(http, bus, topic):
     assert response.headers["content-type"] == "application/octet-stream"
     assert response.headers["content-disposition"] == "attachment"
     assert response.headers["ce-subject"] == "a%0D%0Aset-cookie:%20b"
+
+
+# -- requests -----------------------------------------------------------------------
+
+
+async def test_a_request_is_answered_with_its_reply_or_its_rejection(http, bus, topic):
+    @bus.subscriber(topic, group=topic, reply=True)
+    async def answer(record: holdfast.Record) -> bytes:
+        if not record.value:
+            raise holdfast.RejectRecord("it is empty")
+        return b"%d %s %s %s" % (record.offset, record.key, record.header("h"), record.value)
+
+    running = asyncio.create_task(bus.run(signals=False))
+    url, once = f"/v1/topics/{topic}/requests?key=%FF&header=h=1", {"Idempotency-Key": "k"}
+    for _ in range(2):
+        assert (await http.post(url, content=b"<p>", headers=once)).content == b"0 \xff 1 <p>"
+    rejected = await http.post(url)
+    assert (refusal(rejected), rejected.json()["error"]["message"]) == (
+        (409, "REQUEST_REJECTED"),
+        "it is empty",
+    )
+    for mistake in ("timeout=0", "timeout=2m", "timeout=soon", "delay=5"):
+        assert refusal(await http.post(f"{url}&{mistake}")) == (400, "INVALID_ARGUMENT")
+    bus.stop()
+    await running
+    assert refusal(await http.post(f"{url}&timeout=50ms", content="late")) == (504, "DEADLINE_EXCEEDED")
