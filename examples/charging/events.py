@@ -23,3 +23,9 @@ class Timer:
     session: str
     armed_by: int  # The offset of the reading that has set this timer.
     type: Literal["timer"] = "timer"
+
+
+@dataclass
+class Start:
+    charger: str
+    session: str

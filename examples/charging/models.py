@@ -22,6 +22,12 @@ class Status(Base):
     offset: Mapped[int]  # The offset of the session's last reading.
 
 
+class Wallet(Base):
+    __tablename__ = "wallets"
+    customer: Mapped[str] = mapped_column(primary_key=True)
+    cents: Mapped[int]
+
+
 class Hour(Base):
     __tablename__ = "hours"
     site: Mapped[str] = mapped_column(primary_key=True)

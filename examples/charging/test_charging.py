@@ -8,15 +8,17 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
-from sqlalchemy import select
+from sqlalchemy import select, text, update
 from sqlalchemy.ext.asyncio import AsyncSession
 
+from holdfast.errors import DeadlineExceededError, RequestRejectedError
 from holdfast.testing import TestBus
 
-from . import billing
-from .events import Reading, Stopped
-from .models import Hour, Status, bus, transactions
+from . import billing, worker
+from .events import Reading, Start, Stopped
+from .models import Hour, Status, Wallet, bus, transactions
 
 pytestmark = pytest.mark.asyncio
 
@@ -68,6 +70,62 @@ async def test_a_late_reading_wakes_a_silent_session_but_not_a_stopped_one(test:
     assert await rows(Status.session, Status.state) == [("silent", "charging"), ("stopped", "stopped")]
     await test.advance("2m")
     assert values(test, "alarms") == ["silent", "silent"]
+
+
+async def pay(cents: int, payment: str) -> int | None:
+    try:
+        return await bus.request("wallet.debit", cents, key="ada", reply=int, idempotency_key=payment)
+    except RequestRejectedError:
+        return None
+
+
+async def test_concurrent_and_repeated_debits_do_not_overdraw(test: TestBus) -> None:
+    test.include(worker.debit)  # A second worker.
+    async with transactions.begin() as db:
+        db.add(Wallet(customer="ada", cents=100))
+    answers = await asyncio.gather(*[pay(70, f"payment-{n}") for n in range(5)])
+    assert sorted(answers, key=bool) == [None, None, None, None, 30]
+    assert [await pay(70, f"payment-{n}") for n in range(5)] == answers
+    assert await pay(-70, "theft") is None
+    assert await rows(Wallet.cents) == [(30,)]
+
+
+async def test_a_debit_sees_what_another_program_takes_at_the_same_time(test: TestBus) -> None:
+    async with transactions.begin() as db:
+        db.add(Wallet(customer="ada", cents=100))
+    async with transactions.begin() as other:
+        await other.execute(update(Wallet).values(cents=Wallet.cents - 70))
+        paying = asyncio.create_task(pay(70, "payment"))
+        while not paying.done() and not await other.scalar(text("SELECT bool_or(NOT granted) FROM pg_locks")):
+            pass  # The handler does not wait for the row yet.
+    assert (await paying, await rows(Wallet.cents)) == (None, [(30,)])
+
+
+@pytest.mark.parametrize(
+    ("backlog", "transit", "calls", "starts"), [(0, 0, 1, 1), (31, 0, 0, 0), (29, 2, 1, 0)]
+)
+async def test_no_charger_starts_after_the_deadline(
+    test: TestBus, monkeypatch: pytest.MonkeyPatch, backlog: int, transit: int, calls: int, starts: int
+) -> None:
+    in_time = []
+
+    async def charger(request: httpx.Request) -> httpx.Response:
+        await bus.clock.sleep(transit)
+        in_time.append(bus.clock.now() < datetime.fromisoformat(json.loads(request.content)["deadline"]))
+        return httpx.Response(200 if in_time[-1] else 410, text="started")
+
+    api = httpx.AsyncClient(transport=httpx.MockTransport(charger), base_url="http://chargers")
+    monkeypatch.setattr(worker, "chargers", api)
+    await bus.pause_group("commands")
+
+    asking = bus.request("charger.start", Start("c1", "s1"), key="c1", reply=str, timeout=30)
+    resuming = asyncio.create_task(resume_after(backlog, "commands"))
+    (answer,) = await asyncio.gather(asking, return_exceptions=True)
+    await test.advance(10)
+    await resuming
+    assert answer == "started" if starts else isinstance(answer, DeadlineExceededError)
+    assert (len(in_time), sum(in_time)) == (calls, starts)
+    assert values(test, "replies:charger.start") == ["started" if starts else "expired"]
 
 
 async def test_late_and_repeated_readings_count_once_in_their_own_hour(test: TestBus) -> None:
