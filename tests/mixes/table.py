@@ -216,6 +216,7 @@ _OTHER_WAY = "tests/contract compares this way to consume with handlers"
 #: These names are never drawn, for the given reasons.
 EXCUSED = {
     "once": "it needs a real database; tests/contract runs its scenarios with both kinds of session",
+    "reply": "it adds a sent record to a call; tests/requests and the drill `requests` try its faults",
     "activity": "it only reads the samples of the console's plots",
     "wait_for_group": "it only reads, until the group has finished its records",
     "seek_effects": "it only reads",
