@@ -4,13 +4,16 @@ import asyncio
 
 import pytest
 
-from holdfast.errors import GroupConflictError, PermissionDeniedError
+from holdfast import RejectRecord
+from holdfast.errors import GroupConflictError, PermissionDeniedError, RequestRejectedError
 from tests.support.secure_clients import secured
 
 pytestmark = pytest.mark.not_with_secure("has certificates of its own")
 
 
-async def echo(text: str) -> str:
+def echo(text: str) -> str:
+    if not text:
+        raise RejectRecord("empty")
     return text
 
 
@@ -46,6 +49,12 @@ async def test_the_least_grants_work_and_no_other_pattern_reaches_the_replies(tm
             await other.publish("replies:t", "forged")
         assert "replies:t" not in [topic.name for topic in await other.topics()]
         assert [record.value async for record in cluster.admin.replay("t")] == [b"a"]
+
+        with pytest.raises(RequestRejectedError, match="empty"):
+            await caller.request("t", "", "ada", timeout=30)
+        assert not any(lag.records for lag in await cluster.admin.lag("g", linearizable=True))
+        await other.erase("t", "ada")
+        assert [record.value async for record in cluster.admin.replay("replies:t")] == [b"a"]
 
         cluster.admin.subscriber("t", group="second", reply=True)(echo)
         with pytest.raises(GroupConflictError, match="--reply-group second"):
