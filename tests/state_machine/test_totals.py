@@ -14,12 +14,13 @@ from holdfast.storage import cursors, producers
 from tests.support.replica_kit import Replica, append, keyed
 
 #: These bound one operation, topic or group. The oldest erases and changes make room, so neither refuses.
+#: A seek without room for its saved rows says so itself, and goes on.
 NO_TOTALS = {
     *("max_partitions_per_topic", "default_partitions", "max_record_bytes", "max_members_per_group"),
     *("max_settled_ahead", "max_settle_runs", "max_settle_retries", "max_dead_bytes", "max_audit_bytes"),
     *("max_transaction_bytes", "max_batches_per_append", "max_grants_per_change", "max_backlog_limits"),
     *("max_delay_changes", "max_erase_keys", "max_erasure_bytes", "step_rows", "scan_rows"),
-    "max_unlisted_bytes",
+    *("max_unlisted_bytes", "max_saved_rows"),
 }
 
 
