@@ -96,7 +96,9 @@ class Worker:
     def successor(self):
         """Start another worker. It names no limit or filter that would undo the operator's change."""
         has = self._history.mix.has
-        changed = (*LIMITS, *["where"] * has("recall=filter"), *["fair_by"] * has("change_fair_by"))
+        # Until the operator has named a filter, a worker without ``where`` would end that of the handlers.
+        has_new_filter = bool(self._history.times_of("filter"))
+        changed = (*LIMITS, *["where"] * has_new_filter, *["fair_by"] * has("change_fair_by"))
         options = {name: value for name, value in self._options.items() if name not in changed}
         return Worker(self._bus, self._history, options, self._workers, self._topics)
 
