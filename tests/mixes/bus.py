@@ -9,6 +9,7 @@ from functools import partial
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from holdfast.client.handlers.scheduling.core import RunnerCore
 from holdfast.client.publishing import commit
 from holdfast.cluster.names import replay_of
 from holdfast.testing import TestBus
@@ -58,6 +59,16 @@ class WatchedBus(TestBus):
             sleep=lambda _: self.clock.sleep(_COMMIT_PAUSE), get_running_loop=asyncio.get_running_loop
         )
         return patch.object(commit, "asyncio", timers)
+
+    def noting_handovers(self):
+        """Note when a worker is asked to give up a partition."""
+        revoke = RunnerCore.revoke
+
+        def noted(core, topic, partition, *args, **named):
+            self._history.handovers.append((self.clock.time(), topic, partition, core._is_replay))
+            return revoke(core, topic, partition, *args, **named)
+
+        return patch.object(RunnerCore, "revoke", noted)
 
     def when_ended(self, member, callback):
         """Call a function when a member has stopped or was killed, which would end its process."""
