@@ -116,6 +116,20 @@ async def test_a_replay_reads_by_column_after_its_first_long_run(follower: Follo
     assert [call.args[1].base_offset for call in join.call_args_list] == [20, 40]
 
 
+async def test_a_following_replay_reads_once_for_each_append(follower: Follower, monkeypatch) -> None:
+    read = Mock(wraps=follower.service._next_message)
+    monkeypatch.setattr(follower.service, "_next_message", read)
+    loop, request = asyncio.get_running_loop(), bus_pb2.ReplayRequest(topic="t", follow=True)
+    context: Any = Context()
+    async with aclosing(follower.service.replay(request, context)) as running:
+        await anext(running)
+        for first in (10, 15, 20):
+            follower._append(loop, first)
+            loop.call_soon(follower.engine.release)
+            assert bus_pb2.ReplayResponse.FromString(await anext(running)).records[0].offset == first
+    assert read.call_count == 4
+
+
 async def test_a_replay_goes_on_where_another_replica_stopped(follower: Follower) -> None:
     assert await follower.offsets(start=bus_pb2.Position(offset=8)) == [8, 9]
 
