@@ -22,6 +22,7 @@ from holdfast.common.tasks import cancel
 
 #: Each process has this many requests waiting.
 _WAITING = 4
+_TIMEOUT_SECONDS = 60
 _PATIENCE_SECONDS = 120
 
 Ask = Callable[[Payment], Awaitable[Payment]]
@@ -59,7 +60,9 @@ async def _subscribe(bus: holdfast.Client, topic: str) -> None:
         return payment
 
     async def answer_by_hand(payment: Payment, record: holdfast.Record) -> None:
-        await bus.publish(f"{topic}-replies", payment, headers=record.headers)
+        reply_to, request_id = record.header_text("reply-to"), record.header_text("request-id")
+        if reply_to and request_id and reply_to.startswith(f"{topic}-replies"):
+            await bus.publish(reply_to, payment, headers={"request-id": request_id})
 
     await bus.create_topic(topic, partitions=3)
     if not row.replies:
@@ -96,11 +99,15 @@ async def _asking(bus: holdfast.Client, topic: str) -> AsyncIterator[Ask]:
     async def ask_by_hand(payment: Payment) -> Payment:
         request_id = str(uuid.uuid4())
         waiting[request_id] = reply = asyncio.get_running_loop().create_future()
-        await bus.publish(topic, payment, key=payment.key, headers={"request-id": request_id})
-        return msgspec.json.decode(await reply, type=Payment)
+        headers = {"reply-to": f"{topic}-replies", "request-id": request_id}
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
+            await bus.publish(topic, payment, key=payment.key, headers=headers)
+            return msgspec.json.decode(await reply, type=Payment)
 
     if ROWS[topic].replies:
-        yield lambda payment: bus.request(topic, payment, payment.key, reply=Payment, timeout=60)
+        yield lambda payment: bus.request(
+            topic, payment, payment.key, reply=Payment, timeout=_TIMEOUT_SECONDS
+        )
         return
     listening = asyncio.create_task(listen())
     await ready.wait()
