@@ -46,6 +46,25 @@ async def test_a_repeat_is_told_by_its_idempotency_key_alone():
         assert (calls, raised.value.metadata["repeat"]) == (["a", "c"], "safe")
 
 
+@pytest.mark.parametrize(("key", "is_safe"), [(None, False), ("k", True)])
+async def test_a_timeout_is_retriable_only_with_an_idempotency_key(key, is_safe):
+    async with TestBus() as test:
+
+        @test.subscriber("t", group="g", reply=True)
+        async def put_off(text: str) -> None:
+            raise holdfast.RetryLater(delay=3600)
+
+        with pytest.raises(DeadlineExceededError, match="may still run") as raised:
+            await test.request("t", "late", idempotency_key=key)
+        assert (raised.value.retriable, raised.value.copy().retriable) == (is_safe, is_safe)
+
+
+def test_the_help_does_not_offer_to_clear_the_group_that_replies(commands):
+    text = commands("topic update --help").out
+    assert "--reply-group" in text
+    assert "no topic of replies" not in " ".join(text.split())
+
+
 async def test_a_wrong_type_of_reply_says_whether_the_request_has_run():
     async with TestBus() as test:
         calls = serve(test)

@@ -447,4 +447,7 @@ async def test_a_request_is_answered_with_its_reply_or_its_rejection(http, bus, 
         assert refusal(await http.post(f"{url}&{mistake}")) == (400, "INVALID_ARGUMENT")
     bus.stop()
     await running
-    assert refusal(await http.post(f"{url}&timeout=50ms", content="late")) == (504, "DEADLINE_EXCEEDED")
+    for headers, is_safe in ({}, False), ({"Idempotency-Key": "late"}, True):
+        late = await http.post(f"{url}&timeout=200ms", content="late", headers=headers)
+        assert refusal(late) == (504, "DEADLINE_EXCEEDED")
+        assert (late.json()["error"]["retriable"], "Retry-After" in late.headers) == (is_safe, is_safe)
