@@ -128,6 +128,27 @@ async def test_one_refusal_replaces_the_whole_pool(make_site, servers, address, 
     assert caplog.text.count("is read-only, as after a switchover") == 1
 
 
+@with_each_driver
+async def test_a_serializable_worker_leaves_the_former_primary(make_site, servers, address):
+    site = await make_site(execution_options={"isolation_level": "SERIALIZABLE"})
+    site.on(write)
+    move(address, servers.primary)
+    async with site.test_bus() as test:
+        await deliver(test, "ab")
+    assert site.rows() == ["a", "b"]
+
+
+@with_psycopg
+async def test_an_unsupported_statement_keeps_the_connections(make_site, servers, address):
+    move(address, servers.primary)
+    site = await make_site()
+    site.on(lambda db, record: db.execute(sa.text("SELECT count(*) FROM pg_class FOR UPDATE")))
+    async with site.test_bus() as test:
+        await deliver(test, "a")
+        assert "FeatureNotSupported" in test.records("dead")[0].header_text("holdfast-dead-errors")
+    assert site.opened == []
+
+
 @with_psycopg
 async def test_a_worker_reconnects_calmly_while_the_address_stays(make_site, servers, address, clock):
     site = await make_site()
