@@ -167,6 +167,7 @@ async def test_a_console_does_not_act_on_a_form_from_before_its_restart(shop):
         for fields in (form | TYPED, TYPED):
             page = (await restarted.post(PUBLISH, data=fields)).text
             assert ("cannot tell whether" in page, "always to the same one" in page) == (True, True)
+            assert page.count("Check ") == 1
     assert len(shop.test.records("orders")) == 1
 
 
