@@ -7,12 +7,16 @@ import html
 import re
 from dataclasses import replace
 from datetime import timedelta
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
 
 from holdfast import DeadLetterFilter, Nack
 from holdfast.client.calls import dead_letter_requests
+from holdfast.cluster.commands import encode_op
+from holdfast.rpc.runtime.group_host import GroupHost
+from holdfast.v1 import bus_pb2, log_pb2
 from holdfast.web.pages import audit_rows
 from tests.console.kit import DEFINITION, console
 from tests.support.console import words
@@ -127,3 +131,24 @@ async def test_a_cancel_has_a_row_only_if_it_cancelled_and_times_can_be_read(sho
     (cancel, token, *_), _ = await rows(shop)
     assert "name: cart due_at: 2020-01-01T01:00:00Z" in cancel
     assert "expires_at: 2020-01-02T00:00:00Z" in token
+
+
+@pytest.mark.parametrize("where", ["json.n > 1", "key == 'ada'"])
+@pytest.mark.parametrize("pause", [0, 60])
+async def test_the_note_of_a_filters_owner_shares_the_row_of_the_groups_creation(shop, where, pause):
+    broker, auditor = shop.test._broker, shop.test._node.services.node.auditor
+    definition = bus_pb2.GroupDefinition(topics=["jobs"], where=where)
+    token = SimpleNamespace(caller=None, group=SimpleNamespace(name="mail"))
+    # A TestBus does not audit what its leader proposes for a worker, so these are a real leader's two writes.
+    for is_joined in (False, True):
+        await shop.test.advance(pause)
+        put = log_pb2.PutGroupOp(
+            group="mail", definition=definition, by_worker=True, handlers_own_filter=is_joined
+        )
+        host = SimpleNamespace(_auditor=auditor)
+        broker.apply(GroupHost._noted(host, encode_op(log_pb2.Op(put_group=put)), token))
+    noted, _ = await shop.bus.changes("mail")
+    assert (noted.in_words(), noted.undo) == ([], ())
+    (*later, created), _ = await rows(shop, "/cluster/audit?name=mail")
+    assert "holdfast group delete mail" in created
+    assert ["no setting changed" in each for each in later] == ([True] if pause else [])
