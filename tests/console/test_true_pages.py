@@ -5,10 +5,12 @@ import re
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
+import grpc
 import httpx
 import pytest
 
 from holdfast import Nack, Record, Retry
+from holdfast.client.transport.failures import from_rpc, rpc_failure
 from holdfast.errors import NoLeaderError
 from holdfast.operations.checkup import check_up
 from holdfast.web.app import create_app
@@ -215,3 +217,30 @@ def test_the_cancel_of_a_fetched_job_advises_no_restart(shop):
     text = words(send_form(shop, address).text)
     assert "gives back a job that it has not begun" in text
     assert "Restart" not in text
+
+
+def test_a_route_that_waits_at_a_record_does_not_deny_its_error(shop):
+    shop.topics("copies")
+    shop.bus.set_route("copy", "jobs", to="copies", where='json.n > "one"')
+    assert "Errors 0" in words(shown_page(shop, "/routing"))
+    shop.publish("jobs")
+    shop.wait(5)
+    text = words(shown_page(shop, "/routing"))
+    assert "it cannot judge or copy jobs[0]@0" in text
+    assert ("Errors 0" in text, "Earlier errors 0" in text) == (False, True)
+
+
+def test_a_replay_with_a_failing_record_promises_no_end(replayed):
+    text = words(shown_page(replayed, "/groups/h"))
+    assert "1 retrying" in text
+    assert ", ends " not in text
+
+
+def test_a_seek_that_times_out_says_so_in_plain_words(shop, monkeypatch):
+    async def time_out(*_, **__):
+        raise from_rpc(rpc_failure("Deadline Exceeded", grpc.StatusCode.DEADLINE_EXCEEDED), "b:1")
+
+    monkeypatch.setattr(shop.bus._client, "seek_group", time_out)
+    text = words(send_form(shop, "/groups/g/move?to=earliest", to="earliest").text)
+    assert "broker b:1 did not answer in time" in text
+    assert "Deadline Exceeded" not in text
