@@ -29,6 +29,7 @@ ALL_OF_A_TOPIC = (
 CASES = [
     ["topic create new --protected"],
     ["topic create -- -new"],
+    ["topic create replies:orders --reply-group billing", "topic update replies:orders --reply-group other"],
     [f"topic update orders {ALL_OF_A_TOPIC}"],
     ["topic update orders --retention 30d --protected"],
     ["topic update orders --protected", "topic update orders --retention 30d"],
@@ -111,7 +112,8 @@ async def test_the_printed_undo_brings_back_the_former_state(bus, case, tmp_path
 
 def test_the_cases_change_every_setting_and_reach_every_undo():
     # Archiving needs an archive, and the two fixed settings of a group never change.
-    assert [it.key for it in TOPIC_LIMITS if it.option not in ALL_OF_A_TOPIC.split()] == ["archive_after"]
+    options = {word for case in CASES for word in case[-1].split()}
+    assert [it.key for it in TOPIC_LIMITS if it.option not in options] == ["archive_after"]
     unused = [it.key for it in GROUP_SETTINGS.values() if it.option not in ALL_OF_A_GROUP.split()]
     assert unused == ["semantics", "ordering"]
     spelled = {"define group": "group update", "remove quota": "quota remove", "allow": "auth allow"}

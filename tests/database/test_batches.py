@@ -142,7 +142,7 @@ async def test_a_refused_send_rolls_back_the_work_of_its_batch(site):
 
     site.on_batches(work)
     async with site.test_bus() as test:
-        test.create_topic("out")
+        test.create_topic("out", partitions=1)
         await publish(site, test)
         await test.advance(20)
         assert (names(test.records("dead")), names(test.records("out"))) == ("abcd", "abd")
