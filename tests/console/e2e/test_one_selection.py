@@ -1,8 +1,9 @@
-"""Compares the question of each action on one error with what a real handler then gets, in Chromium."""
+"""Compares the question of each action on records with what a real handler then gets, in Chromium."""
 
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import Counter
 from datetime import UTC, datetime
 
@@ -131,6 +132,47 @@ async def test_a_handler_gets_what_the_questions_have_shown(bus, http, topic):
         await bus.resolve_records(topic, await bus.failed_places(topic), "retry")
         rest = await billing.take_handled()
         assert rest + redriven + retried + given_up + dropped + discarded == Counter(billing.published)
+    finally:
+        bus.stop()
+        await running
+
+
+async def confirm_seek(page):
+    """Answer the question of a seek, and return the numbers in its heading."""
+    heading = await page.locator("form.dialog h2").inner_text()
+    await page.get_by_role("button", name="Seek the group").click()
+    await page.get_by_text("The seek is done").wait_for()
+    return [int(each) for each in re.findall(r"\d+", heading)]
+
+
+async def test_a_handler_gets_what_the_previews_of_a_seek_and_of_an_undo_have_shown(bus, http, topic):
+    billing = Billing(bus, topic)
+    billing.is_repaired = True
+    bus.subscriber(topic, group=topic, where="key == 'wanted'")(billing.handle)
+    running = asyncio.create_task(bus.run())
+    try:
+        async with chromium() as browser:
+            page = await browser.new_page(base_url=str(http.base_url))
+            page.set_default_timeout(90_000)
+            await until(billing.has_group)
+            await bus.publish_many(topic, list("abcde"), ["wanted", "other", "wanted", "other", "wanted"])
+            assert await billing.take_handled() == Counter("ace")
+
+            await page.goto(f"/groups/{topic}/move?to=earliest")
+            assert await confirm_seek(page) == [3]
+            assert await billing.take_handled() == Counter("ace")
+
+            await bus.pause_group(topic)
+            await bus.publish_many(topic, list("fgh"), ["wanted", "other", "wanted"])
+            await page.goto(f"/groups/{topic}/move?to=latest")
+            assert "2 unsettled records would be skipped" in await page.locator("form.dialog").inner_text()
+            await confirm_seek(page)
+            await bus.resume_group(topic)
+            assert await billing.take_handled() == Counter()
+
+            await page.get_by_text("See the way back").click()
+            assert await confirm_seek(page) == [2, 0]
+            assert await billing.take_handled() == Counter("fh")
     finally:
         bus.stop()
         await running
