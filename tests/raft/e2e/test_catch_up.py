@@ -153,6 +153,11 @@ async def test_a_wiped_follower_catches_up_by_a_snapshot_while_records_come_and_
                 await stream.more(4000)
                 assert await trimmed(bus) > before, "nothing was trimmed meanwhile"
             assert stream.longest_silence < LONGEST_SILENCE_S
+            # A replay fails if retention overtakes it, so the last trim must come before the comparison.
+            await eventually(
+                lambda: bus.topic("orders"),
+                lambda topic: all(p.bytes <= topic.retention_bytes for p in topic.partition_info),
+            )
         assert environment(wiped) != FRESH, "it was not fed a snapshot"
         await same_everywhere(cluster, "orders", stream.acked)
         request = bus_pb2.PublishRequest(topic="typed", records=[{"value": b"[]"}])
