@@ -8,12 +8,14 @@ from functools import partial
 import pytest
 
 from holdfast import GroupDefinition, Nack
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.seeks import counts, plans
 from holdfast.cluster.state import limits
 from holdfast.errors import InvalidArgumentError, LimitExceededError
 from holdfast.storage import flow_homes, saved_flows
 from holdfast.storage.port import Table
 from holdfast.testing.broker import LocalBroker
+from holdfast.v1 import log_pb2
 
 DAY = 86_400
 
@@ -389,6 +391,54 @@ def test_a_refused_undo_of_another_group_leaves_no_work_in_the_state_of_a_living
             shop.bus.seek_group("h", None, re.search(r"position:[^ ]+", back)[0])
     shop.run(f"{back} --yes")
     assert (shop.parked(), shop.work()) == ([1], [4])
+
+
+@pytest.fixture
+def half_taken(shop, monkeypatch):
+    """Return the position of the deleted `g`. `h` has handled all but offset 1, and failed to go there."""
+    shop.stuck(ordering="none")
+    shop.publish("e")
+    position = re.search(r"position:[^ ]+", shop.way_back("group delete g"))[0]
+    shop.bus.create_group("h", GroupDefinition(topics="t", ordering="none", start="earliest"))
+    shop.work("h", park=[1])
+    with monkeypatch.context() as patch:
+        patch.setattr("holdfast.cluster.state.saving.check_retry_room", _refuse)
+        with pytest.raises(LimitExceededError):
+            shop.bus.seek_group("h", None, position)
+    return position
+
+
+@pytest.mark.parametrize("name", ["g", "third"])
+def test_no_other_group_skips_the_work_of_a_failed_takeover(shop, half_taken, name):
+    said = shop.run(f"group create {name} --topic t --ordering none --start {half_taken}").err
+    assert shop.work(name) == [1, 2, 3, 4]
+    assert "this undo is not exact" in said
+
+
+def test_a_failed_takeover_can_be_repeated(shop, half_taken):
+    assert "warning" not in shop.run(f"group seek h --yes --to {half_taken}").err
+    assert (shop.parked("h"), shop.work("h")) == ([1], [])
+
+
+def test_a_late_step_of_another_takeover_adds_nothing(shop, half_taken):
+    (saved,) = shop.read(lambda r: list(saved_flows.scan(r)))
+    late = log_pb2.SettleSavedOp(undo_id=saved.undo_id, successor="third")
+    late.flows.add(topic_id=saved.topic_id, partition=0, base=1, runs=[0, 1])
+    shop.test._bus._broker.apply(encode_op(log_pb2.Op(settle_saved=late)))
+    assert shop.read(lambda r: list(saved_flows.scan(r))) == [saved]
+
+
+def test_a_refused_renaming_leaves_the_old_group_its_exact_undo(shop, monkeypatch):
+    shop.stuck()
+    create = shop.way_back("group delete g")
+    with monkeypatch.context() as patch:
+        patch.setattr("holdfast.cluster.state.saving.check_retry_room", _refuse)
+        with pytest.raises(LimitExceededError):
+            shop.bus.create_group(
+                "h", GroupDefinition(topics="t", start=re.search(r"position:[^ ]+", create)[0])
+            )
+    shop.run(create)
+    assert (shop.parked(), shop.work()) == ([1], [])
 
 
 def _refuse(*_):
