@@ -5,8 +5,12 @@ from __future__ import annotations
 import pytest
 
 from holdfast.chaos.sim import SimCluster
+from holdfast.chaos.sim.cluster import SimCall
 from holdfast.cluster import events
+from holdfast.cluster.commands import encode_op
 from holdfast.cluster.results import Role
+from holdfast.cluster.state.machine import StateMachine
+from holdfast.v1 import log_pb2
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -147,6 +151,42 @@ def test_an_announced_pause_causes_no_election() -> None:
     sim.run_for(3.0)
     sim.resume(leader)
     assert sim.publish(b"after", leader).ok
+    assert {node.engine.core.term for node in sim.nodes.values()} == {term}
+
+
+@pytest.mark.parametrize("kind", ["seek_group", "delete_group", "put_group"])
+def test_a_long_move_of_a_group_in_many_partitions_causes_no_election(monkeypatch, kind: str) -> None:
+    sim = SimCluster(3, seed=1, machine=StateMachine)
+    leader = sim.elect()
+    term = leader.engine.core.term
+
+    def submit(op: dict) -> log_pb2.OpResult:
+        call = SimCall(b"", leader.node_id, sim.world.now)
+        leader.engine.propose(encode_op(log_pb2.Op(**op)), call, sim.world.now + 10)
+        assert sim.run_until(lambda: call.done is not None)
+        assert not call.done.result.HasField("error")
+        return call.done.result
+
+    names = ["a", "b", "c", "d"]
+    made = [submit({"create_topic": {"name": name, "partitions": 1_024}}).topic for name in names]
+    flows = [{"topic_id": topic.id, "partition": number} for topic in made for number in range(1_024)]
+    submit({"put_group": {"group": "g", "definition": {"topics": names}}})
+    apply = leader.engine.core.machine.apply
+
+    def apply_slowly(*entry):
+        sim.pause(leader.node_id)
+        sim.run_for(1.2)
+        sim.resume(leader.node_id)
+        return apply(*entry)
+
+    monkeypatch.setattr(leader.engine.core.machine, "apply", apply_slowly)
+    ops = {
+        "seek_group": {"group": "g", "flows": flows},
+        "delete_group": {"group": "g"},
+        "put_group": {"group": "h", "definition": {"topics": names}, "starts": flows},
+    }
+    submit({kind: ops[kind]})
+    sim.run_for(2.0)
     assert {node.engine.core.term for node in sim.nodes.values()} == {term}
 
 
