@@ -5,6 +5,7 @@ import random
 import re
 import sys
 import uuid
+import weakref
 from collections import deque
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
@@ -198,6 +199,26 @@ def test_bad_values_are_named_and_shift_no_rows(bus, topic, kind, caplog, monkey
     assert f"null: {len(BAD)}; the first: {topic}[0]@{bad[0]}:" in caplog.text
     with pytest.raises(PayloadError, match=rf"\[0\]@{bad[-1]}:"):
         values(scan(bus, topic, value=kind, start=bad[-2] + 1))
+
+
+@pytest.mark.parametrize(("longest", "most_alive"), [(10, 256), (600, 100), (5_000, 16)])
+def test_few_large_values_are_decoded_at_a_time_and_no_row_changes(bus, topic, longest, most_alive):
+    alive, counts = weakref.WeakSet(), []
+
+    @dataclass(eq=False)
+    class Counted:
+        notes: list[str]
+
+        def __post_init__(self):
+            alive.add(self)
+            counts.append(len(alive))
+
+    seed = 1
+    lengths = random.Random(seed).choices(range(longest), k=300)
+    rows = [{"notes": [str(at), "x" * length]} if at % 50 else None for at, length in enumerate(lengths)]
+    bus.publish_many(topic, [row or b"" for row in rows])
+    assert values(scan(bus, topic, value=Counted)) == rows
+    assert most_alive // 2 < max(counts) <= most_alive
 
 
 @pytest.mark.parametrize(
