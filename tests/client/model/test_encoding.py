@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import math
 import sqlite3
+from collections import deque
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from pathlib import Path
+from types import MappingProxyType
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -17,6 +21,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import holdfast
+from holdfast.client.model import encoding
 from holdfast.client.model.encoding import to_value, to_values
 from holdfast.client.model.payloads import decoder_for
 from holdfast.errors import InvalidArgumentError
@@ -136,6 +141,77 @@ def test_values_that_no_handler_could_take(value: Any, text: str) -> None:
     with pytest.raises(InvalidArgumentError, match=text) as caught:
         to_value(value)
     assert caught.value.metadata == {"field": "value"}
+
+
+class AnyModel(pydantic.BaseModel):
+    held: Any
+    note: str | None = None
+
+
+@pydantic.dataclasses.dataclass
+class AnyChecked:
+    held: Any
+    note: str | None = None
+
+
+@dataclasses.dataclass
+class AnyPlain:
+    held: Any
+    note: str | None = None
+
+
+class Upload(pydantic.BaseModel):
+    path: Path = Path("a.txt")
+    url: pydantic.AnyUrl = pydantic.AnyUrl("https://a.example/")
+    sizes: deque[float] = deque([1.5])
+    note: str | None = None
+
+
+#: Each of these makes a value with a None, for one of the encoders.
+HOLDERS = [lambda held: {"held": held, "note": None}, lambda held: AnyModel(held=held), AnyChecked, AnyPlain]
+#: Each of these is drawn as a value and the floats in it. The integers are too large for MessagePack, or have
+#: the bytes of NaN there.
+LEAVES = st.one_of(
+    st.sampled_from([None, "null", NOON, ONE, Decimal("NaN"), 2**64, 0xCB7FF8]).map(lambda leaf: (leaf, [])),
+    (st.floats() | st.sampled_from([math.nan, -math.nan, math.inf, -math.inf, 1.7e308])).flatmap(
+        lambda number: st.sampled_from([(number, [number]), (Money(number), [number])])
+    ),
+)
+CONTAINERS = st.sampled_from(
+    [list, tuple, deque, AnyPlain, lambda parts: {"parts": parts}, lambda parts: AnyModel(held=parts)]
+)
+
+
+def nested(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
+    return st.builds(
+        lambda make, parts: (make([part for part, _ in parts]), [n for _, floats in parts for n in floats]),
+        CONTAINERS,
+        st.lists(inner, max_size=3),
+    )
+
+
+@pytest.mark.parametrize("hold", HOLDERS)
+@given(st.recursive(LEAVES, nested, max_leaves=4))
+def test_exactly_the_values_with_a_number_that_is_not_finite_are_refused(hold: Any, drawn: Any) -> None:
+    held, floats = drawn
+    if all(map(math.isfinite, floats)):
+        to_value(hold(held))
+    else:
+        with pytest.raises(InvalidArgumentError, match="not finite"):
+            to_value(hold(held))
+
+
+@pytest.mark.parametrize("hold", HOLDERS)
+def test_a_none_causes_no_walk_through_the_value(hold: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    walked, leaves = [], encoding._leaves
+    monkeypatch.setattr(encoding, "_leaves", lambda value: walked.append(value) or leaves(value))
+    to_value(hold([{"weight": 0.25, "at": NOON, "price": Money(2), "upload": Upload()}, "unvisited"]))
+    assert "unvisited" not in walked
+
+
+@pytest.mark.parametrize("part", [Upload(), msgspec.Raw(b"1"), MappingProxyType({"upload": Upload()})])
+def test_a_none_does_not_change_which_values_are_accepted(part: Any) -> None:
+    assert to_value([part, None]) == to_value([part]).removesuffix(b"]") + b",null]"
 
 
 def test_a_list_that_holds_itself() -> None:
