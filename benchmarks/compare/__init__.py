@@ -36,8 +36,8 @@ group
     The same topic through a durable group of one member, every record acknowledged: records/s.
 replay-singles, group-singles
     Eight clients publish 24,000 records of 100 B, and each awaits every acknowledgement. A replay or a new
-    group then reads them all: records/s of the fastest of three passes, including the reader's start. A
-    quorum queue deletes what a group has read, so its group has one pass.
+    group then reads them all: records/s, including the reader's start. The replay is the topic's first. Of
+    three groups, the fastest counts; a quorum queue deletes what a group has read, so it has only one.
 live-groups
     One client publishes 200 single records a second, while three groups consume them: the nodes' processor
     time for each record, in µs. The groups are those of ``group``. The clients of Kafka, NATS and RabbitMQ

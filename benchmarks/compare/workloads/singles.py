@@ -22,10 +22,11 @@ _FILL_SECONDS = 30
 
 
 async def replay(context: Context) -> Figures:
-    """Fill a topic record by record, and measure its replay in records a second."""
+    """Fill a topic record by record, and measure its first replay in records a second."""
     total = await _fill(context)
+    # Later passes could profit from a cache, which a user's only replay would not.
     seconds = await _fastest(
-        context, _PASSES, lambda _: replay_exactly(context.client, context.topic, total, _SIZE)
+        context, 1, lambda _: replay_exactly(context.client, context.topic, total, _SIZE)
     )
     return {"rate": total / seconds, "total": total}
 

@@ -60,6 +60,20 @@ async def test_single_records_are_read_without_the_time_of_publishing(here, monk
 
 @pytest.mark.usefixtures("loop_time")
 @in_virtual_time
+async def test_a_cache_does_not_raise_the_rate_of_replayed_single_records(here, monkeypatch):
+    seconds = iter([2, 1, 1])
+
+    async def replay(topic, count):
+        await asyncio.sleep(next(seconds))
+        return count, count * 100
+
+    monkeypatch.setattr(here.client, "replay", replay)
+    figures = await here.run("replay-singles")
+    assert figures["rate"] == pytest.approx(figures["total"] / 2)
+
+
+@pytest.mark.usefixtures("loop_time")
+@in_virtual_time
 async def test_live_groups_get_a_steady_rate_and_are_counted(here):
     assert await here.run("live-groups") == {"records": 40, "kept": pytest.approx(1, rel=0.01)}
     here.client.too_many = 1
