@@ -11,7 +11,7 @@ from benchmarks.options import refuse
 #: The module of each benchmark, and what it measures. The module has a function ``main(arguments)``.
 BENCHMARKS = {
     "compare": ("compare.command", "Holdfast beside other systems"),
-    "handlers": ("handlers.command", "handlers with various options, beside FastStream on NATS"),
+    "handlers": ("handlers.command", "handlers with various options, beside NATS"),
     "service": ("service.command", "outbox, relay and once=, beside Procrastinate, PgQueuer and Celery"),
     "fleet": ("fleet.command", "single events over 100 topics for 600 members, beside NATS"),
     "check": ("compare.check", "this checkout beside the last release"),

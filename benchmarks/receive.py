@@ -9,6 +9,7 @@ system's leader.
 
 Each figure is the median of the rounds, in which the systems take turns on new clusters. The run fails if a
 record comes twice, if an ack is refused, or if the system's backlog disagrees with the confirmed acks.
+`--against` runs a release's brokers with this checkout's client.
 """
 
 from __future__ import annotations

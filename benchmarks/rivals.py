@@ -24,7 +24,7 @@ AGAINST = Option(
     nargs="?",
     const=released.LAST_RELEASE,
     metavar="COMMIT",
-    help="also measure the brokers of a commit; without a value, those of the last release",
+    help="also measure a commit; without a value, the last release",
 )
 
 

@@ -1,1 +1,1 @@
-"""``python -m benchmarks handlers``: the speed of handlers, beside FastStream on NATS."""
+"""``python -m benchmarks handlers``: the speed of handlers, beside NATS."""

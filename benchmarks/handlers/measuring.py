@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import statistics
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol
+from functools import partial
+from typing import NamedTuple, Protocol
 
 from benchmarks.handlers.rows import Payment, Row, check
+from benchmarks.usage import processor_seconds
 
 _LIVE_RATE = 100
 _PATIENCE_SECONDS = 120
@@ -34,17 +37,34 @@ class Application(Protocol):
         """Read the copies that the exactly-once handler stored."""
 
 
-async def measure(application: Application, row: Row, scale: float) -> float:
-    """Return records a second, or milliseconds for a live row. Raise RuntimeError for a wrong result."""
-    payments, done = row.payments(scale), asyncio.Event()
+class Result(NamedTuple):
+    """Holds records a second, or milliseconds for a live row, and the processor time for each record."""
+
+    figure: float
+    worker_micros: float = 0
+    #: The time of the busiest server.
+    server_micros: float = 0
+
+
+async def measure(application: Application, row: Row, scale: float, servers: Sequence[int]) -> Result:
+    """Measure a row beside the processes ``servers``. Raise RuntimeError for a wrong result."""
+    payments, done, loop = row.payments(scale), asyncio.Event(), asyncio.get_running_loop()
+    finish = partial(loop.call_soon_threadsafe, done.set) if row.threaded else done.set
     handled: list[Payment] = []
     handled_at: dict[int, float] = {}
+    used: list[list[float]] = []
+
+    def read_clocks() -> None:
+        used.append([processor_seconds(pid) for pid in (os.getpid(), *servers)])
 
     def see(payment: Payment) -> None:
+        if not handled:
+            read_clocks()
         handled.append(payment)
         handled_at.setdefault(payment.number, time.perf_counter())
-        if len(handled_at) == len(payments):
-            done.set()
+        if len(handled_at) == len(payments) and not done.is_set():
+            read_clocks()
+            finish()
 
     if not row.live:
         await application.fill(payments)
@@ -60,8 +80,13 @@ async def measure(application: Application, row: Row, scale: float) -> float:
         check(payments, await application.results(), once=True, ordered=application.ordered)
     if row.live:
         waits = [handled_at[number] - sent for number, sent in sent_at.items()]
-        return statistics.median(waits[len(waits) // 5 :]) * 1e3  # The first records wait for the start.
-    return (len(payments) - 1) / (max(handled_at.values()) - min(handled_at.values()))
+        # The first records wait for the start.
+        return Result(statistics.median(waits[len(waits) // 5 :]) * 1e3)
+    rate = (len(payments) - 1) / (max(handled_at.values()) - min(handled_at.values()))
+    worker, *others = (
+        (last - first) / len(payments) * 1e6 for first, last in zip(used[0], used[-1], strict=True)
+    )
+    return Result(rate, worker, max(others))
 
 
 async def _publish_steadily(application: Application, payments: Sequence[Payment]) -> dict[int, float]:

@@ -5,27 +5,28 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import holdfast
 from benchmarks.handlers.measuring import Application
-from benchmarks.handlers.rows import Payment, Row
-from benchmarks.peers.system import Cluster
+from benchmarks.handlers.rows import Payment, Row, working
 
 
 @asynccontextmanager
-async def application(cluster: Cluster, topic: str, row: Row) -> AsyncIterator[Application]:
-    """Connect, and create the topics."""
-    async with holdfast.connect(cluster.addresses()) as bus:
-        await bus.create_topic(topic, partitions=3)
+async def application(addresses: Sequence[str], topic: str, row: Row) -> AsyncIterator[Application]:
+    """Connect all members, and create the topics."""
+    async with AsyncExitStack() as stack:
+        members = [await stack.enter_async_context(holdfast.connect(addresses)) for _ in range(row.members)]
+        await members[0].create_topic(topic, partitions=3)
         if row.exactly_once:
-            await bus.create_topic(f"{topic}-results", partitions=1)
-        yield _Application(bus, topic, row)
+            await members[0].create_topic(f"{topic}-results", partitions=1)
+        yield _Application(members, topic, row)
 
 
 class _Application:
-    def __init__(self, bus: holdfast.Client, topic: str, row: Row) -> None:
-        self._bus, self._topic, self._results, self._row = bus, topic, f"{topic}-results", row
+    def __init__(self, members: Sequence[holdfast.Client], topic: str, row: Row) -> None:
+        self._members, self._bus = members, members[0]
+        self._topic, self._results, self._row = topic, f"{topic}-results", row
         self.ordered = row.options.get("ordering") != "none"
 
     async def fill(self, payments: Sequence[Payment]) -> None:
@@ -50,12 +51,17 @@ class _Application:
             return payment
 
         self._see = see
-        subscribe = self._bus.subscriber(self._topic, group=self._topic, **self._row.options)
-        subscribe(answer if self._row.replies else copy if self._row.exactly_once else handle)
+        handler = answer if self._row.replies else copy if self._row.exactly_once else handle
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._bus.run(signals=False))
+            for bus in self._members:
+                subscribe = bus.subscriber(
+                    self._topic, group=self._topic, start="earliest", **self._row.options
+                )
+                subscribe(working(self._row, see) if self._row.busy else handler)
+                tasks.create_task(bus.run(signals=False))
             yield
-            self._bus.stop()
+            for bus in self._members:
+                bus.stop()
 
     async def results(self) -> list[Payment]:
         batches = self._bus.replay_batches(self._results)

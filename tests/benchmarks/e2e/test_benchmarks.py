@@ -15,7 +15,7 @@ ROOT = Path(__file__).resolve().parents[3]
 PARTS = {
     "compare": ["--systems=holdfast", "--workloads=sequential"],
     "check": ["--only", "live-groups"],
-    "handlers": ["--alone", "--only", "once-by-key", "latency"],
+    "handlers": ["--alone", "--against", "--only", "busy-threads", "once-by-key", "latency"],
     "service": ["--only", "tutorial", "batched"],
     "receive": ["--alone", "--only", "1x1", "8x10"],
     "fleet": ["--alone"],
@@ -26,7 +26,7 @@ PARTS = {
 @pytest.mark.not_with_secure("benchmarks choose their own security")
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_each_benchmark_prints_figures(name, request):
-    if name == "check":
+    if name in ("check", "handlers"):
         request.getfixturevalue("released_tree")
     command = [sys.executable, "-m", "benchmarks", name, "--quick", *PARTS.get(name, ())]
     assert re.search(r"\d", subprocess.check_output(command, cwd=ROOT, text=True))
