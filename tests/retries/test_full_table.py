@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from holdfast import ParkRecord, Retry
+from holdfast.cluster.delivery.group.shared.partitions import GroupPartitions
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.text.diagnoses import explain
 from tests.support.advice import printed_commands
@@ -69,6 +70,12 @@ def test_a_group_stops_at_its_share_and_goes_on_when_it_has_room(advice, options
     advice.run("group retry g --all")
     advice.wait(5)
     assert (Counter(large.calls.values()), large.stops) == ({2: 100, 1: 20}, [])
+
+
+def test_a_failure_far_from_the_share_visits_no_other_partition(advice, monkeypatch):
+    failing, counts, count = Failing(advice, "g").publish(1), [], GroupPartitions.count_retries
+    monkeypatch.setattr(GroupPartitions, "count_retries", lambda it: counts.append(it) or count(it))
+    assert (len(failing.publish(50).calls), counts) == (51, [])
 
 
 def test_each_further_group_gets_a_share_of_what_is_left_and_a_small_one_never_stops(advice):
