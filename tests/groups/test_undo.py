@@ -314,6 +314,12 @@ def test_a_preview_respects_the_filter_and_says_when_it_has_stopped(shop, monkey
     assert "repeats up to 20 settled" in shop.run("group seek g --to earliest --dry-run").err
 
 
+def test_a_preview_judges_the_records_after_one_that_takes_too_long(shop):
+    shop.create(where="1 in json.items")
+    shop.bus.publish_many("t", [{"items": items} for items in ([0] * 200_000, [0], [1], [0])], ["k"] * 4)
+    assert "skips up to 2 unsettled records," in shop.run("group seek g --to latest --dry-run").err
+
+
 @pytest.mark.parametrize(("ordering", "again"), [("none", []), ("key", [3])])
 def test_the_undo_of_the_first_of_two_seeks_keeps_the_work_between_them(shop, ordering, again):
     shop.create(ordering)
