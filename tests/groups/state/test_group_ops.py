@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -575,6 +577,35 @@ def test_topics_that_are_gone_are_not_shown(replica: Replica) -> None:
     assert [(p.topic, p.partition) for p in shown(replica).partitions] == [("t", 0), ("t", 1)]
     bare = group_message(replica.w, "g", members=False, partitions=False)
     assert not bare.partitions
+
+
+def calls_at_a_full_table(op: bytes, rows: int) -> int:
+    """Count the calls of an operation on a group that has filled the table of retries at level 11."""
+    replica = Replica(StateLimits(max_retries=rows), level=11)
+    replica.topic("t")
+    replica.do(append(1, [(0, rows)]))
+    replica.do(put("g"))
+    for first in range(0, rows, 100):
+        replica.do(settle("g", flow(retries=[item(at, PARK) for at in range(first, first + 100)])))
+    replica.follow(LATEST)
+    assert retries.count(replica.w) == rows
+    calls: list[str] = []
+    before = sys.getprofile()
+    sys.setprofile(lambda frame, *_: calls.append(frame.f_code.co_filename))
+    try:
+        result = replica.do(op)
+    finally:
+        sys.setprofile(before)
+    assert (result.more, result.group.warnings, retries.count(replica.w)) == (False, [], 0)
+    # The collector can run anybody's finalizers meanwhile.
+    return sum(Path(name).parent.name in ("state", "storage") for name in calls)
+
+
+@pytest.mark.parametrize(
+    "op", [seek("g", (1, 0, 0)), seek("g", (1, 0, 100)), drop("g")], ids=["back", "on", "gone"]
+)
+def test_a_seek_and_a_deletion_cost_no_more_with_more_retries_from_level_11(op: bytes) -> None:
+    assert 0 < calls_at_a_full_table(op, 2_000) <= calls_at_a_full_table(op, 100) + 50
 
 
 @pytest.mark.parametrize("op", [seek("g", (1, 0, 0), (1, 1, 10)), drop("g")], ids=["seek", "deletion"])
