@@ -154,8 +154,19 @@ def test_an_announced_pause_causes_no_election() -> None:
     assert {node.engine.core.term for node in sim.nodes.values()} == {term}
 
 
-@pytest.mark.parametrize("kind", ["seek_group", "delete_group", "put_group"])
-def test_a_long_move_of_a_group_in_many_partitions_causes_no_election(monkeypatch, kind: str) -> None:
+@pytest.mark.parametrize(
+    ("kind", "slow"),
+    [
+        ("seek_group", "leader"),
+        ("delete_group", "leader"),
+        ("put_group", "leader"),
+        ("delete_group", "leader's write"),
+        ("delete_group", "followers"),
+    ],
+)
+def test_a_long_move_of_a_group_in_many_partitions_causes_no_election(
+    monkeypatch, kind: str, slow: str
+) -> None:
     sim = SimCluster(3, seed=1, machine=StateMachine)
     leader = sim.elect()
     term = leader.engine.core.term
@@ -171,23 +182,44 @@ def test_a_long_move_of_a_group_in_many_partitions_causes_no_election(monkeypatc
     made = [submit({"create_topic": {"name": name, "partitions": 1_024}}).topic for name in names]
     flows = [{"topic_id": topic.id, "partition": number} for topic in made for number in range(1_024)]
     submit({"put_group": {"group": "g", "definition": {"topics": names}}})
-    apply = leader.engine.core.machine.apply
+    core, followers = leader.engine.core, [name for name in sim.ids if name != leader.node_id]
+    sim.settle()
+    applied, show, apply = core.journal.applied_index, core.show_store, core.machine.apply
+
+    def stall(seconds: float, *names: str) -> None:
+        for name in names:
+            sim.pause(name)
+        sim.run_for(seconds)
+        for name in names:
+            sim.resume(name)
 
     def apply_slowly(*entry):
-        sim.pause(leader.node_id)
-        sim.run_for(1.2)
-        sim.resume(leader.node_id)
+        stall(1.2 if slow == "leader" else 0.1, leader.node_id)
         return apply(*entry)
 
-    monkeypatch.setattr(leader.engine.core.machine, "apply", apply_slowly)
+    def show_slowly():
+        if core.journal.applied_index > applied:
+            stall(1.2, leader.node_id)
+        show()
+
+    monkeypatch.setattr(core.machine, "apply", apply_slowly)
+    if slow == "leader's write":
+        monkeypatch.setattr(core, "show_store", show_slowly)
     ops = {
         "seek_group": {"group": "g", "flows": flows},
         "delete_group": {"group": "g"},
         "put_group": {"group": "h", "definition": {"topics": names}, "starts": flows},
     }
     submit({kind: ops[kind]})
+    monkeypatch.undo()
+    if slow == "followers":
+        sim.run_for(0.1)
+        stall(1.8, *followers)
+    assert leader.engine.core.leading
     sim.run_for(2.0)
     assert {node.engine.core.term for node in sim.nodes.values()} == {term}
+    stall(1.8, *followers)
+    assert not core.leading, "the leader's patience has ended"
 
 
 @pytest.mark.parametrize(("then", "within"), [("dies", 0.15), ("hangs later", 2.0), ("hangs", 7.0)])
