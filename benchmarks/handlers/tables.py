@@ -53,7 +53,8 @@ def _line(
     rounds = {each: list(map(read, results.get((each, measured_row(each, name)), ()))) for each in systems}
     cells = [_summary(rounds[each], number) for each in systems]
     for each in systems[1:]:
-        ratios = [ours / theirs for ours, theirs in zip(rounds[OURS], rounds[each], strict=False)]
+        # A server may use no time at all while a tiny backlog is handled.
+        ratios = [ours / theirs for ours, theirs in zip(rounds[OURS], rounds[each], strict=False) if theirs]
         cells.append(_summary(ratios, "{:.2f}".format))
     return f"| {title} | {' | '.join(cells)} |"
 

@@ -102,6 +102,14 @@ def test_the_table_has_medians_ranges_and_the_ratios_of_each_round():
     ]
 
 
+def test_a_server_that_has_used_no_time_gives_no_ratio():
+    results = {("holdfast", "readme"): [Result(1, 20, 5)], (RELEASE, "readme"): [Result(1, 10, 0)]}
+    assert tables.costs(results, ["holdfast", RELEASE], ["readme"])[2:] == [
+        "| `readme`, worker | 20 | 10 | 2.00 |",
+        "| `readme`, busiest server | 5.0 | 0.0 | - |",
+    ]
+
+
 @pytest.mark.parametrize(
     ("arguments", "built"),
     [
