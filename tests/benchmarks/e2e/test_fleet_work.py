@@ -1,6 +1,7 @@
 """The benchmark of a fleet gives Holdfast no work that NATS lacks."""
 
 from contextlib import nullcontext
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -22,6 +23,7 @@ async def test_the_publishers_that_have_outboxes_in_the_drill_publish_directly(e
 
 @pytest.mark.parametrize("system", [OURS, RELEASE])
 async def test_only_the_release_runs_with_the_clients_of_the_release(endpoint, tmp_path, monkeypatch, system):
+    monkeypatch.setattr("benchmarks.fleet.command.create_topics", AsyncMock())
     monkeypatch.setattr(
         "benchmarks.fleet.command.running_fleet", lambda *_, clients, releases: nullcontext(releases)
     )
