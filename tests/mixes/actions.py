@@ -167,9 +167,6 @@ class Operator:
     async def change_fair_by(self):
         """Add or remove ``fair_by`` while a record is parked, and then restore that record."""
         for _, place, item in await self._parked():
-            # The change rebuilds the group, which forgets a dead member that it is still waiting for.
-            while any(self._bus.clock.time() - at < 2 * QUICK for at in self._history.times_of("crash")):
-                await self._bus.advance(QUICK / 2)
             # A group without tenants refuses their default of ``max_unacked``.
             most = self._mix.get("max_unacked", 1_000)
             await self.change(fair_by="" if self._mix.has("fair_by") else "tenant", max_unacked=most)
