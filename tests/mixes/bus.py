@@ -81,15 +81,23 @@ class WatchedBus(TestBus):
             await self.advance(_STEP)
         return condition()
 
-    async def wait_until_empty(self, waiting, repeated=lambda: 0):
-        """Let time pass while fewer records wait or more were ``repeated``, and return the rest."""
-        left, end = waiting(), self.clock.time() + _PATIENCE
-        while left and self.clock.time() < end:
+    async def wait_until_empty(self, waiting, repeated=lambda: 0, uncounted=lambda: 0):
+        """Let time pass while fewer records wait or more were ``repeated``, and return the rest.
+
+        Args:
+            uncounted: returns how many seconds of the run so far use up no patience.
+        """
+
+        def now():
+            return self.clock.time() - uncounted()
+
+        left, end = waiting(), now() + _PATIENCE
+        while left and now() < end:
             repeated_before = repeated()
             await self.advance(_STEP)
             before, left = left, waiting()
             if len(left) < len(before) or repeated() > repeated_before:
-                end = self.clock.time() + _PATIENCE
+                end = now() + _PATIENCE
         return left
 
     def _living(self):
