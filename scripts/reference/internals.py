@@ -11,7 +11,8 @@ from fnmatch import fnmatchcase
 _MEMBER = (
     "abandon absent_topics by_place check_ack compacted_topics consumed definition "
     "failure fence give_back handle_among hear holds in_order is_outdated is_overdue lease let_go "
-    "max_lease_ms release_waiting report_late_call session settle settled_before subscription take_one "
+    "max_lease_ms release_waiting report_abandoned report_late_call "
+    "session settle settled_before subscription take_one "
     "wait_for_leases"
 )
 

@@ -148,6 +148,9 @@ class FakeConnection:
         self._said.set()
         return NOTHING
 
+    def report_abandoned(self, calls: int) -> None:
+        pass
+
     def report_late_call(self, text: str) -> None:
         pass
 
