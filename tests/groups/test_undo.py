@@ -12,6 +12,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.seeks import counts, plans
 from holdfast.cluster.state import limits
 from holdfast.errors import InvalidArgumentError, LimitExceededError
+from holdfast.rpc.services.groups import undo
 from holdfast.storage import flow_homes, saved_flows
 from holdfast.storage.port import Table
 from holdfast.testing.broker import LocalBroker
@@ -110,6 +111,24 @@ def test_what_was_handled_since_stays_finished_unless_the_order_needs_it(shop, o
     assert (preview["returned"], preview["again_for_order"]) == (2, len(again))
     shop.run(f"{back} --yes")
     assert shop.work() == [0, 1, *again]
+
+
+def test_only_a_record_that_is_finished_while_the_undo_runs_comes_again(shop, monkeypatch):
+    shop.create("none")
+    shop.publish("a")
+    back = shop.way_back("group seek g --to latest")
+    shop.publish("bc")
+    early, late = shop.bus.receive("g", wait=0.1, max_records=2)
+    shop.bus.settle([early.token])
+    prepare, client, settled = undo.prepare, shop.test._bus._client, []
+
+    async def prepare_and_finish(*arguments):
+        await prepare(*arguments)
+        settled.append(await client.settle([late.token]))
+
+    monkeypatch.setattr(undo, "prepare", prepare_and_finish)
+    shop.run(f"{back} --yes")
+    assert (len(settled), shop.work()) == (1, [0, 2])
 
 
 def test_what_the_budget_cannot_check_comes_again_and_is_counted(shop, monkeypatch):
