@@ -20,7 +20,8 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import compress
 from typing import TYPE_CHECKING, Any
 
 from holdfast.client.model.delivery import SUBSCRIPTION_FIELD
@@ -33,7 +34,7 @@ from holdfast.common.repartitioning import original_of
 from holdfast.database.errors import sqlstate_of
 from holdfast.database.names import check_table
 from holdfast.errors import InvalidArgumentError
-from holdfast.inbox.statements import Statements, Steps
+from holdfast.inbox.statements import MARKED, PRUNED, Given, Place, Statements, Steps, for_each
 from holdfast.text import shell
 from holdfast.text.advice_log import advice_logger
 from holdfast.text.places import format_place
@@ -104,47 +105,81 @@ class Marks:
     def _at(self, topic: str, part: int, off: int, append_us: int) -> dict[str, Any]:
         return {"consumer": self.consumer, "topic": topic, "part": part, "off": off, "append_us": append_us}
 
-    def _beginning(self, sql: Statements, record: Record) -> Steps[bool]:
-        """Mark a record, and tell whether it is new.
+    def _beginning(self, sql: Statements, records: Sequence[Record]) -> Steps[list[bool]]:
+        """Mark records, and tell of each whether it is new.
 
         A redriven copy is judged by its own position, because its original is often behind the horizon. It
         gets a mark there too, so that the horizon passes the copy when its marks are deleted.
 
-        A copy that `holdfast repartition` has made is also judged by its original.
+        All workers insert marks in the same order. Otherwise the batches [a, b] and [b, a] could each take
+        one mark, and wait for the other. A redriven copy sorts as its original, whose mark it takes.
         """
-        sighting = _sighting_of(record)
-        source = original_of(record.headers)
-        known = None if source is None else (yield sql.of_original, self._at(*source))
-        if known is not None and known < 0 and not record.redriven:
-            raise self._expired(record, "POSITION")
-        own = self._at(record.topic, record.partition, record.offset, record.append_time_us)
-        age = self._now() - record.append_time_us / 1e6
-        values = own | {"is_young": age < max(self.keep / 2, self.keep - _CLOCK_MARGIN)}
-        marked = yield from _inserting(sql.begin, sql.begin_limited, values, sighting)
-        if not marked and (horizon := (yield sql.refusing, own)) is not None:
-            raise self._expired(record, horizon + 1)
-        ours: set[tuple[str, int, int, int]] = set()
+        claims = [_Claim(record) for record in records]
+        in_order = sorted(claims, key=lambda claim: claim.original)
+        yield from self._checking_sources(sql, in_order)
+        yield from self._inserting(sql, in_order)
+        unmarked = [claim for claim in in_order if claim.own not in claim.inserted]
+        horizons = yield from self._asking(sql.refusing, [claim.own for claim in unmarked])
+        for claim, horizon in zip(unmarked, horizons, strict=True):
+            if horizon is not None:
+                raise self._expired(claim.record, horizon + 1)
+        return [self._judge(claim) for claim in claims]
+
+    def _asking(self, query: str, places: list[Place]) -> Steps[list[Any]]:
+        return for_each(query, [Given(*place, *place) for place in places], {"consumer": self.consumer})
+
+    def _checking_sources(self, sql: Statements, claims: list[_Claim]) -> Steps[None]:
+        """Judge the copies that `holdfast repartition` has made by their originals too."""
+        sources = {claim: source for claim in claims if (source := original_of(claim.record.headers))}
+        answers = yield from self._asking(sql.of_original, list(sources.values()))
+        for claim, answer in zip(sources, answers, strict=True):
+            if answer == PRUNED and not claim.record.redriven:
+                raise self._expired(claim.record, "POSITION")
+            claim.is_source_marked = answer == MARKED
+
+    def _inserting(self, sql: Statements, claims: list[_Claim]) -> Steps[None]:
+        """Insert the marks. In a handler, end the call instead of waiting long for another transaction."""
+        takers: dict[Place, _Claim] = {}  # If several records need the same mark, the first one gets it.
+        for claim in claims:
+            takers.setdefault(claim.own, claim)
+            takers.setdefault(claim.original, claim)
+        young_us = (self._now() - max(self.keep / 2, self.keep - _CLOCK_MARGIN)) * 1e6
+        marks = [Given(*place, *it.own, it.record.append_time_us > young_us) for place, it in takers.items()]
+        text, shared = sql.begin, dict[str, Any](consumer=self.consumer)
+        sighting = claims[0].sighting
+        wait = None if sighting is None else sighting.watch.wait_limit(sighting.call)
+        if wait is not None:
+            text, shared["wait_ms"] = sql.begin_limited, math.ceil(wait * 1000)
+        try:
+            are_inserted = yield from for_each(text, marks, shared)
+        except Exception as error:
+            if sighting is None or wait is None or sqlstate_of(error) not in _CONTENDED:
+                raise
+            if len(claims) > 1:
+                raise sighting.watch.halve(sighting.call) from error
+            raise sighting.watch.park(sighting.call, sighting.job) from error
+        for place, claim in compress(takers.items(), are_inserted):
+            claim.inserted.append(place)
+
+    def _judge(self, claim: _Claim) -> bool:
+        """Tell whether a record is new, after its marks were inserted. Log why it is not."""
+        record, sighting = claim.record, claim.sighting
         if sighting is not None and (written := sighting.watch.written) is not None:
-            ours = written.setdefault((self.table, self.consumer), ours)
-            place = (*record[:3], record.append_time_us)
-            if marked:
-                ours.add(place)
-            elif place not in ours:
+            ours = written.setdefault((self.table, self.consumer), set())
+            ours.update(claim.inserted)
+            if claim.own not in ours:
                 self._warn_of_earlier_test(record)
                 return False
-        if marked and (original := self.mark(record)) != own:
-            marked = yield from _inserting(sql.mark_origin, sql.mark_origin_limited, original, sighting)
-            if marked:
-                ours.add(original_place(record))
-            elif not record.replay:
-                self._warn_of_skipped_redrive(record)
-                return False
-        marked = marked and (known is None or known < 0)
-        if not marked and sighting is not None and record.replay:
+        has_own, has_original = claim.own in claim.inserted, claim.original in claim.inserted
+        if has_own and has_original and not claim.is_source_marked:
+            return self.is_new(record, marked_now=True)
+        if has_own and not has_original and not record.replay:
+            self._warn_of_skipped_redrive(record)
+        elif sighting is not None and record.replay:
             sighting.watch.count_skip(sighting.job, self._rebuild)
-        elif not marked:
+        else:
             self._count_skip(record)
-        return self.is_new(record, marked_now=bool(marked))
+        return False
 
     def _pruning(self, sql: Statements, partitions: list[dict[str, Any]]) -> Steps[int]:
         """Move the horizons, delete the marks behind them, and return the number of those marks."""
@@ -258,24 +293,25 @@ class Marks:
             }
 
 
+class _Claim:
+    """Holds a record while its marks are inserted, and what the database has said of it."""
+
+    def __init__(self, record: Record) -> None:
+        self.record, self.sighting = record, _sighting_of(record)
+        self.own: Place = record.topic, record.partition, record.offset, record.append_time_us
+        self.original = original_place(record)
+        #: The marks that were inserted for this record.
+        self.inserted: list[Place] = []
+        #: The record is a copy of a repartitioning, and its original has a mark.
+        self.is_source_marked = False
+
+
 def _sighting_of(record: Record) -> Sighting | None:
     """Find the running call of a record; return None outside of handlers. Any thread may ask."""
     # A program's test may pass a stand-in that has only the attributes of a record.
     source = record[SUBSCRIPTION_FIELD] if isinstance(record, tuple) else None
     watch: InboxWatch | None = getattr(source, "inbox_watch", None)
     return None if watch is None else watch.find(record)
-
-
-def _inserting(plain: str, limited: str, values: dict[str, Any], sighting: Sighting | None) -> Steps[Any]:
-    """Insert a mark. In a handler, park the record instead of waiting long for another transaction."""
-    if sighting is None or (wait := sighting.watch.wait_limit(sighting.call)) is None:
-        return (yield plain, values)
-    try:
-        return (yield limited, values | {"wait_ms": math.ceil(wait * 1000)})
-    except Exception as error:
-        if sqlstate_of(error) not in _CONTENDED:
-            raise
-        raise sighting.watch.park(sighting.call, sighting.job) from error
 
 
 def _checked(keep: Duration) -> float:
@@ -285,7 +321,7 @@ def _checked(keep: Duration) -> float:
     return keep
 
 
-def original_place(record: Record) -> tuple[str, int, int, int]:
+def original_place(record: Record) -> Place:
     """Return the place and the append time of a record, or of its original if the record is a copy."""
     return origin(record.topic, record.headers) or (
         record.topic,

@@ -84,7 +84,7 @@ class PostgresInbox(Marks):
         if is_async(connection):
             return Pending(self._begin(connection, record))
         check_transaction(plain(connection))
-        return _run(plain(connection), self._beginning(self._sql, record))
+        return _run(plain(connection), self._beginning(self._sql, [record]))[0]
 
     @overload
     def prune(
@@ -126,7 +126,7 @@ class PostgresInbox(Marks):
 
     async def _begin(self, connection: Async, record: Record) -> bool:
         await check_transaction_async(connection)
-        return await _run_async(connection, self._beginning(self._sql, record))
+        return (await _run_async(connection, self._beginning(self._sql, [record])))[0]
 
 
 def _as_query(text: str) -> str:

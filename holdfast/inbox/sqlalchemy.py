@@ -83,13 +83,7 @@ class SqlAlchemyInbox(Marks):
             DatabaseError: the session is in AUTOCOMMIT.
             sqlalchemy.exc.DBAPIError: the database refused.
         """
-
-        def work(connection: Connection) -> bool:
-            statements = of_dialect(connection, self._sql)
-            check_transaction(connection)
-            return _run(connection, self._beginning(statements, record))
-
-        result = through(session, work)
+        result = through(session, lambda connection: self._begin_all(connection, [record])[0])
         return result if isinstance(result, bool) else Pending(result)
 
     @overload
@@ -121,6 +115,12 @@ class SqlAlchemyInbox(Marks):
             return _run(connection, self._pruning(of_dialect(connection, self._sql), every))
 
         return through(session, work)
+
+    def _begin_all(self, connection: Connection, records: list[Record]) -> list[bool]:
+        """Mark records as ``begin`` does, and tell of each whether it is new."""
+        statements = of_dialect(connection, self._sql)
+        check_transaction(connection)
+        return _run(connection, self._beginning(statements, records))
 
     def _forget(self, connection: Connection, marks: Iterable[tuple[str, int, int, int]]) -> None:
         """Delete the marks of a ``TestBus``, so that records at the same places count as new."""

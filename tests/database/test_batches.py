@@ -253,7 +253,7 @@ def test_batches_in_opposite_orders_do_not_deadlock(site):
         context = SimpleNamespace(_batch=AtomicBatch(call, list(records), records))
         with site.plain.begin() as connection:
             both_begin.wait(60)
-            mark_call(context, lambda record: inbox.begin(connection, record))
+            mark_call(context, lambda given: inbox._begin_all(connection, given))
         return records
 
     with ThreadPoolExecutor(2) as threads:

@@ -18,8 +18,8 @@ from holdfast.client.model.types import Record
 from holdfast.database.sqlalchemy import of_dialect
 from holdfast.errors import InvalidArgumentError
 from holdfast.inbox import DatabaseError, MarkExpiredError, SqlAlchemyInbox, SqliteInbox
-from holdfast.inbox.marks import KEEP, TABLE
-from holdfast.inbox.statements import Statements, for_postgres, for_sqlite
+from holdfast.inbox.marks import TABLE
+from holdfast.inbox.statements import Statements
 
 
 def record(offset: int, *, append_us: int = 1_000, headers: tuple[tuple[str, bytes], ...] = ()) -> Record:
@@ -160,24 +160,6 @@ def test_prune_deletes_old_marks_of_settled_records(database: Any) -> None:
     assert inbox.prune(connection, {}) == 0
     with pytest.raises(InvalidArgumentError):
         inbox.prune(connection, floors, keep=-1)
-
-
-@pytest.mark.parametrize("behind", [0, 599])
-def test_at_serializable_a_pruned_record_is_refused_although_the_workers_clock_is_behind(
-    monkeypatch: pytest.MonkeyPatch, behind: int
-) -> None:
-    """SQLite runs PostgreSQL's statement here. At this level, it reads no horizon for a young record."""
-    statements = for_sqlite(TABLE)._replace(begin=for_postgres(TABLE).begin)
-    monkeypatch.setattr("holdfast.inbox.sqlite.for_sqlite", lambda _: statements)
-    inbox = SqliteInbox("ledger", now=lambda: KEEP - behind)
-    with closing(sqlite3.connect(":memory:")) as connection:
-        connection.create_function("current_setting", 1, lambda _: "serializable")
-        connection.create_function("clock_timestamp", 0, lambda: 0)
-        inbox.create(connection)
-        assert inbox.begin(connection, record(0, append_us=0))
-        assert inbox.prune(connection, {("payments", 2): 1}) == 1
-        with pytest.raises(MarkExpiredError):
-            inbox.begin(connection, record(0, append_us=0))
 
 
 def test_a_table_of_another_name(tmp_path: Path) -> None:

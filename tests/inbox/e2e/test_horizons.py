@@ -179,7 +179,12 @@ def test_unrelated_young_records_commit_at_serializable(server):
 
 
 @pytest.mark.parametrize(
-    ("level", "age"), [(IsolationLevel.SERIALIZABLE, 86_400 - 590), (IsolationLevel.REPEATABLE_READ, 0)]
+    ("level", "age"),
+    [
+        (IsolationLevel.SERIALIZABLE, 86_400),
+        (IsolationLevel.SERIALIZABLE, 86_400 - 599),  # The worker's clock is behind.
+        (IsolationLevel.REPEATABLE_READ, 0),
+    ],
 )
 def test_only_a_young_record_at_serializable_does_without_the_horizon(server, caplog, level, age):
     with closing(psycopg.connect(server.dsn)) as db:
