@@ -6,6 +6,7 @@ from contextlib import suppress
 import pytest
 
 from holdfast import Record
+from holdfast.records import partition_for
 
 
 @pytest.mark.parametrize(
@@ -25,15 +26,16 @@ async def test_the_slot_of_a_hanging_call_waits_for_a_limited_time(test, limit, 
                 await test.clock.sleep(end - test.clock.time())
 
     for topic in ("own", "other"):
-        test.create_topic(topic, 1)
+        test.create_topic(topic, 2)
         options = {"ordering": "key", "fair_by": "tenant", "timeout": 20, **limit}
         test.subscriber(topic, group="g", **options)(handle)
     try:
-        await test.publish("own", b"hangs", key="a", headers={"tenant": "x"})
+        hanging = await test.publish("own", b"hangs", key="a", headers={"tenant": "x"})
         for number in range(40):
             await test.publish("other", rival, key=str(number), headers={"tenant": "y"})
         await test.advance(1)
-        await test.publish("own", b"healthy", key="b", headers={"tenant": "y"})
+        key = next(it for it in "bcdefgh" if partition_for(it.encode(), 2) != hanging.partition)
+        await test.publish("own", b"healthy", key=key, headers={"tenant": "y"})
         await test.advance(390)
         assert calls[:2] == [b"hangs", follows]
     finally:
