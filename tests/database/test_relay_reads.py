@@ -8,6 +8,7 @@ import psycopg
 import pytest
 import sqlalchemy as sa
 
+from holdfast.database.sqlalchemy import statement
 from holdfast.integrations.sqlalchemy.relaying import OwnOutbox
 from holdfast.outbox import PostgresOutbox, Relay, SqlAlchemyOutbox
 from holdfast.outbox.pace import Pace
@@ -84,3 +85,29 @@ def test_an_empty_read_in_strict_order_is_one_query(site, held_back):
         sa.event.listen(connection, "before_cursor_execute", executed := Mock())
         assert site.database.take(connection, 500, (), strict_order=True) == []
         assert executed.call_count == 1
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "pysqlite"])
+def test_a_read_in_strict_order_is_one_query_until_it_meets_a_failed_row(site):
+    def take():
+        executed.reset_mock()
+        return [row.id for row in site.database.take(connection, 500, (), True)], executed.call_count
+
+    with site.plain.connect() as connection:
+        site.database.put_many(connection, "out", [b"a"] * 3, ["k", "k", "other"])
+        sa.event.listen(connection, "before_cursor_execute", executed := Mock())
+        site.database.backlog(connection)
+        assert take() == ([1, 2, 3], 1)
+        connection.exec_driver_sql("UPDATE holdfast_outbox SET failed = 'no' WHERE id = 1")
+        assert take() == ([3], 3)
+        site.database.backlog(connection)
+        assert take() == ([3], 2)
+        site.database.resend(connection)
+        site.database.backlog(connection)
+        assert take() == ([1, 2, 3], 1)
+
+
+def test_a_statement_is_parsed_once_unless_it_lists_rows():
+    assert statement("SELECT :a") is statement("SELECT :a")
+    listing = f"SELECT 1 WHERE 1 IN ({', '.join('1' * 1_000)})"
+    assert statement(listing) is not statement(listing)

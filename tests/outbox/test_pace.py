@@ -71,13 +71,51 @@ async def relaying(outbox, **options):
 @in_virtual_time
 async def test_the_relay_reads_often_after_a_row_of_another_process_and_slows_down():
     async with relaying(outbox := Timed()) as (relay, database):
-        database.execute(outbox._put_sql, outbox.row("t", b"a", None, None, None, None))
+        put_elsewhere(outbox, database)
         await asyncio.sleep(0.1)
         assert relay.published == 1
         assert set(await outbox.pauses(0.2)) == {0.01}
         await asyncio.sleep(3)
         assert all(1 / 12 < pause <= 0.1 for pause in await outbox.pauses(2))
         assert len(outbox.times) >= 20
+
+
+def put_elsewhere(outbox, database):
+    database.execute(outbox._put_sql, outbox.row("t", b"a", None, None, None, None))
+
+
+@in_virtual_time
+async def test_with_a_listener_an_idle_relay_reads_seldom_but_no_row_waits_half_a_second():
+    async with relaying(outbox := Timed()) as (relay, database):
+        relay._pace.has_listener = True
+        for published in range(1, 20):
+            put_elsewhere(outbox, database)
+            await asyncio.sleep(0.48)
+            assert relay.published == published
+            await asyncio.sleep(3 + published / 7)
+        assert all(0.4 < pause < 0.48 for pause in await outbox.pauses(10))
+        relay._pace.has_listener = False
+        await asyncio.sleep(0.5)
+        assert max(await outbox.pauses(1)) < 0.1
+
+
+@in_virtual_time
+async def test_with_a_listener_the_deletion_waits_for_the_handlers_but_no_signal_or_backlog_does():
+    async with relaying(outbox := Timed(), batch=2) as (relay, database):
+        relay._pace.has_listener = True
+
+        async def signal(rows):
+            for _ in range(rows):
+                put_elsewhere(outbox, database)
+            relay._pace.note_rows()
+            await asyncio.sleep(0.001)
+            return relay.published, database.execute("SELECT count(*) FROM holdfast_outbox").fetchone()[0]
+
+        assert await signal(1) == (1, 1)
+        assert await signal(1) == (2, 1)
+        await asyncio.sleep(0.01)
+        assert await signal(0) == (2, 0)
+        assert await signal(6) == (8, 0)
 
 
 @in_virtual_time
@@ -166,10 +204,13 @@ class Distant(Timed):
         return super()._query(*arguments)
 
 
-@pytest.mark.parametrize(("strict_order", "read"), [(False, 0.03), (True, 0.06)])
+@pytest.mark.parametrize(("has_failed", "read"), [(False, 0.03), (True, 0.06)])
 @in_virtual_time
-async def test_a_distant_database_causes_no_rest_while_events_flow(strict_order, read):
-    async with relaying(outbox := Distant(), strict_order=strict_order) as (_, database):
+async def test_a_distant_database_causes_no_rest_while_events_flow(has_failed, read):
+    async with relaying(outbox := Distant()) as (_, database):
+        if has_failed:
+            outbox.put(database, "t", b"a")
+            database.execute("UPDATE holdfast_outbox SET failed = 'no'")
         for hundredth in range(200):
             asyncio.get_running_loop().call_later(hundredth / 100, outbox.put, database, "t", b"a")
         # One pause also has the statement that times a round trip.

@@ -41,6 +41,8 @@ class Database(SqlAlchemyOutbox):
         metadata: gets the tables ``holdfast_outbox`` and ``holdfast_inbox``, so that Alembic creates them.
         keep: the seconds for which marks are kept, or ``math.inf``. This limits how far back a seek or replay
             may go.
+        notify: let commits wake the relay by PostgreSQL's NOTIFY, for which the relay keeps a second
+            connection. With False, the relay only polls, and a saturated database commits more.
 
     Raises:
         InvalidArgumentError: an argument is invalid.
@@ -52,6 +54,7 @@ class Database(SqlAlchemyOutbox):
         metadata: MetaData,
         *,
         keep: float | str | timedelta = KEEP,
+        notify: bool = True,
     ) -> None:
         if not isinstance(sessions, sessionmaker | async_sessionmaker):
             text = f"pass sessionmaker(engine) or async_sessionmaker(engine), not {type(sessions).__name__}"
@@ -60,7 +63,7 @@ class Database(SqlAlchemyOutbox):
             text = f"pass a MetaData, such as Base.metadata, not {metadata!r}"
             raise InvalidArgumentError(text, metadata={"field": "metadata"})
         super().__init__(metadata=metadata)
-        self._sessions = sessions
+        self._sessions, self._notify = sessions, notify
         self._is_async = issubclass(sessions.class_, AsyncSession)
         self._marks = SqlAlchemyInbox("any", keep=keep, metadata=metadata)
         self._now: Callable[[], float] = time.time
@@ -119,7 +122,7 @@ class Database(SqlAlchemyOutbox):
             # In a `TestBus`, the age of a record is counted in virtual time.
             stack.callback(setattr, self, "_now", self._now)
             self._now = lambda: client.clock.now().timestamp()
-            async with serving(engine, client, handlers, relays=relays, stop=stop):
+            async with serving(engine, client, handlers, relays=relays, listens=self._notify, stop=stop):
                 yield
 
 

@@ -605,6 +605,7 @@ def test_the_other_outboxes_name_the_right_call(outbox):
         ({"HOLDFAST": {"OPTIONS": {"tokn": ""}}}, "OPTIONS.*tokn"),
         ({"HOLDFAST": {"DATABASE": "main"}}, "'DATABASE'.*'main'"),
         ({"HOLDFAST": {"RELAY_DATABASE": "main"}}, "'RELAY_DATABASE'.*'main'"),
+        ({"HOLDFAST": {"NOTIFY": "no"}}, "'NOTIFY'.*True or False"),
         ({"HOLDFAST": {"SETUP": "missing.toml"}}, "'SETUP'.*missing.toml"),
         ({"DATABASE_ROUTERS": [Mock(allow_migrate=lambda db, _, **__: db == "other")]}, "DATABASE_ROUTERS"),
     ],
