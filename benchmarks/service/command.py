@@ -10,6 +10,10 @@ for --quiet seconds and get one order each, again and again. Their statements, w
 counted in the last quarter of each quiet time. Delays and rates are medians. The delay after a quiet time
 rests on few orders, so small differences in it mean little. Holdfast's relay reaches its longest pause after
 three quiet seconds, so a longer --quiet makes it no slower.
+
+At the end, PostgreSQL gets a synchronous replica that is 2 ms behind. Eight tasks of one process then make
+the tutorial's request without a pause, while a worker only relays. With --against, a release's requests,
+workers and brokers take their turns too.
 """
 
 from __future__ import annotations
@@ -17,9 +21,8 @@ from __future__ import annotations
 import argparse
 import asyncio
 import shutil
-import statistics
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 from importlib.metadata import version
 from importlib.util import find_spec
@@ -28,16 +31,18 @@ from typing import Any
 
 import psycopg
 
-from benchmarks.compare.table import number
-from benchmarks.harness import Stopwatch, calibration, local_cluster
-from benchmarks.options import BROKERS, Option, parse_options, refuse
-from benchmarks.peers.processes import Process, free_ports
+from benchmarks.compare.table import OURS
+from benchmarks.harness import Stopwatch, calibration
+from benchmarks.options import Option, parse_options, refuse
+from benchmarks.peers.processes import Process, free_ports, until
+from benchmarks.rivals import AGAINST, RELEASE, running
 from benchmarks.service.systems import SYSTEMS
-from benchmarks.service.trial import Trial
-from holdfast.chaos import postgres
+from benchmarks.service.tables import OF_RELEASE, print_figures, print_goals
+from benchmarks.service.trial import Backend, Trial
+from holdfast.chaos import postgres, released
 
 OPTIONS = (
-    BROKERS,
+    AGAINST,
     Option("--only", list(SYSTEMS), nargs="+", choices=SYSTEMS, help="the systems to run"),
     Option("--rounds", 2, quick=1),
     Option("--backlog", 1000, quick=110, help="orders in each backlog"),
@@ -45,7 +50,10 @@ OPTIONS = (
     Option("--rate", 15.0, help="those orders a second"),
     Option("--quiet", 5.0, quick=0.4, help="seconds without an order"),
     Option("--quiet-events", 11, quick=1, help="orders that each follow such a time"),
+    Option("--write", 1.0, quick=0.2, help="seconds for which the eight writers write in a turn"),
+    Option("--write-rounds", 10, quick=1),
 )
+_WARM_UP_SECONDS = 0.2
 _STATEMENTS = "SELECT datname, sum(calls) FROM pg_stat_statements JOIN pg_database ON oid = dbid GROUP BY 1"
 
 
@@ -75,32 +83,78 @@ async def _idle(trials: Sequence[Trial], admin: psycopg.Connection[Any], seconds
     await asyncio.sleep(seconds / 4)
     counts = dict(admin.execute(_STATEMENTS).fetchall())
     for trial in trials:
-        trial.idle_statements.append(float(counts.get(trial.name, 0)) / watch.seconds)
+        trial.samples["idle"].append(float(counts.get(trial.database, 0)) / watch.seconds)
 
 
-async def _measure(options: argparse.Namespace) -> list[Trial]:
+async def _add_replica(server: postgres.Postgres, admin: psycopg.Connection[Any]) -> None:
+    """Make each commit wait for a replica that is 2 ms behind."""
+
+    async def is_synchronous() -> bool:
+        return bool(admin.execute("SELECT FROM pg_stat_replication WHERE sync_state = 'sync'").rowcount)
+
+    admin.execute("ALTER SYSTEM SET recovery_min_apply_delay = '2ms'")  # The replica copies the settings.
+    server.start_replica()
+    admin.execute("ALTER SYSTEM SET synchronous_commit = remote_apply")
+    admin.execute("ALTER SYSTEM SET synchronous_standby_names = '*'")
+    admin.execute("SELECT pg_reload_conf()")
+    await until(is_synchronous, 60, "a synchronous replica")
+
+
+async def _start_holdfast(stack: AsyncExitStack, release: Path | None) -> Backend:
+    cluster = await stack.enter_async_context(running(RELEASE if release else OURS, release))
+    return Backend(",".join(cluster.addresses()), cluster.client_environment())
+
+
+def _in_turns(trials: Sequence[Trial], rounds: int) -> Iterator[Trial]:
+    for turn in range(rounds):
+        yield from trials[:: -1 if turn % 2 else 1]
+
+
+async def _measure(options: argparse.Namespace, release: Path | None) -> dict[str, Trial]:
     async with AsyncExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-bench-")))
-        brokers = {"celery": _start_redis(stack, folder)} if "celery" in options.only else {}
-        brokers["holdfast"] = ",".join(stack.enter_context(local_cluster(options.brokers)).endpoints)
+        backends = {"celery": Backend(_start_redis(stack, folder))} if "celery" in options.only else {}
+        backends["holdfast"] = await _start_holdfast(stack, None)
+        wanted = {name: (name, backends.get(SYSTEMS[name].package, Backend())) for name in options.only}
+        if release is not None:
+            former = await _start_holdfast(stack, release)
+            ours = [name for name in options.only if SYSTEMS[name].package == "holdfast"]
+            wanted |= {name + OF_RELEASE: (name, former) for name in ours}
         server = _start_postgres(stack)
         admin = stack.enter_context(psycopg.connect(server.dsn, autocommit=True))
         trials = []
-        for name in dict.fromkeys(options.only):
-            admin.execute(f"CREATE DATABASE {name}")
-            url = server.url.replace("/postgres?", f"/{name}?")
-            trials.append(trial := Trial(name, url, brokers.get(SYSTEMS[name].package, ""), folder))
-            stack.push_async_callback(trial.stop)
-            await trial.shop.prepare()
-        for turn in range(options.rounds):
-            for trial in trials[:: -1 if turn % 2 else 1]:
-                trial.rates.append(await trial.work_off(options.backlog))
-                trial.flowing_ms += await trial.delays(options.events, options.rate)
-        for _ in range(options.quiet_events):
-            await _idle(trials, admin, options.quiet)
-            for trial in trials:
-                trial.quiet_ms += await trial.delays(1, options.rate)
-        return trials
+        for database, (system, backend) in wanted.items():
+            admin.execute(f"CREATE DATABASE {database}")
+            url = server.url.replace("/postgres?", f"/{database}?")
+            trials.append(trial := Trial(system, database, url, backend, folder))
+            await stack.enter_async_context(trial.running())
+        await _measure_workers(trials, admin, options)
+        if writing := [trial for trial in trials if trial.system == "tutorial"]:
+            await _add_replica(server, admin)
+            await _measure_writers(writing, options)
+        return {trial.database: trial for trial in trials}
+
+
+async def _measure_workers(
+    trials: Sequence[Trial], admin: psycopg.Connection[Any], options: argparse.Namespace
+) -> None:
+    for trial in _in_turns(trials, options.rounds):
+        trial.samples["backlog"].append(await trial.work_off(options.backlog))
+        trial.samples["flowing"] += await trial.delays(options.events, options.rate)
+    for _ in range(options.quiet_events):
+        await _idle(trials, admin, options.quiet)
+        for trial in trials:
+            trial.samples["quiet"] += await trial.delays(1, options.rate)
+    for trial in trials:
+        await trial.stop()
+
+
+async def _measure_writers(trials: Sequence[Trial], options: argparse.Namespace) -> None:
+    for trial in trials:
+        trial.start("relay")
+        await trial.write(_WARM_UP_SECONDS)
+    for trial in _in_turns(trials, options.write_rounds):
+        trial.samples["writers"].append(await trial.write(options.write))
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
@@ -114,13 +168,11 @@ def main(arguments: Sequence[str] | None = None) -> None:
         refuse(f"no {missing[0]}: run pip install -e '.[bench]', or choose other systems with --only")
     if "celery" in packages and not (shutil.which("redis-server") and find_spec("redis")):
         refuse("Celery needs Redis: see benchmarks/README.md, or choose other systems with --only")
+    try:
+        release = released.source(options.against) if options.against else None
+    except released.MissingReleaseError as error:
+        refuse(str(error))
     print(calibration(), ", ".join(f"{name} {version(name)}" for name in packages), "", sep="\n", flush=True)
-    trials = asyncio.run(_measure(options))
-    print(
-        f"| | delay at {options.rate:g} events/s, ms ↓ | delay after {options.quiet:g} quiet seconds, ms ↓ "
-        "| backlog, events/s ↑ | idle worker, statements/s ↓ |\n|---|---:|---:|---:|---:|"
-    )
-    for trial in trials:
-        figures = [statistics.median(each) for each in (trial.flowing_ms, trial.quiet_ms, trial.rates)]
-        cells = map(number, [*figures, statistics.mean(trial.idle_statements)])
-        print(f"| {SYSTEMS[trial.name].title} | {' | '.join(cells)} |")
+    trials = asyncio.run(_measure(options, release))
+    print_figures(trials, options)
+    print_goals(trials, options)

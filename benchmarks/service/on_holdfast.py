@@ -40,11 +40,7 @@ class Tutorial(Shop):
             await self._database.put(db, self._topic, order, key=order.customer)
 
     def work(self) -> None:
-        asyncio.run(self._work())
-
-    async def _work(self) -> None:
         bus = holdfast.connect(self.broker)
-        bus.include(self._database)
         bus.subscriber(
             self._topic,
             group=self._topic,
@@ -55,6 +51,14 @@ class Tutorial(Shop):
             timeout=30,
             **self.options,
         )(bill_many if "batch" in self.options else bill_one)
+        asyncio.run(self._run(bus))
+
+    def relay(self) -> None:
+        """Run a worker without a handler until its process is ended."""
+        asyncio.run(self._run(holdfast.connect(self.broker)))
+
+    async def _run(self, bus: holdfast.Client) -> None:
+        bus.include(self._database)
         async with bus:
             await bus.run()
 

@@ -12,6 +12,8 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 #: The jobs that an asynchronous peer runs at once.
 CONCURRENCY = 8
+#: The requests that write at once, in the measure of commits.
+WRITERS = 8
 
 
 class OrderPlaced(BaseModel):
@@ -34,7 +36,7 @@ class Invoice(Base):
 
 
 class Shop(ABC):
-    """Implements the job with one system. The benchmark and the worker each make an instance.
+    """Implements the job with one system. The web process and the worker each make an instance.
 
     Args:
         url: SQLAlchemy's URL of a database for this system alone.

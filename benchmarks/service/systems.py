@@ -1,8 +1,7 @@
-"""Lists the systems. As a program, it runs the worker of one: ``NAME DATABASE_URL BROKER``."""
+"""Lists the systems."""
 
 from __future__ import annotations
 
-import sys
 from pkgutil import resolve_name
 from typing import NamedTuple
 
@@ -29,6 +28,3 @@ SYSTEMS = {
     "pgqueuer": System("PgQueuer, 8 jobs at a time", "pgqueuer", "OnPgQueuer"),
     "celery": System("Celery on Redis, two processes", "celery", "OnCelery"),
 }
-
-if __name__ == "__main__":
-    SYSTEMS[sys.argv[1]].open(*sys.argv[2:]).work()
