@@ -69,7 +69,7 @@ async def test_a_refused_copy_does_not_take_the_mark_of_its_original(site):
 
 
 @pytest.mark.parametrize("driver", POSTGRES_DRIVERS)
-async def test_a_call_marks_its_batch_in_one_statement(site):
+async def test_a_call_marks_its_batch_in_one_statement_that_is_parsed_once(site):
     statements, calls = [], []
 
     def note(_connection, statement, *_):
@@ -84,6 +84,7 @@ async def test_a_call_marks_its_batch_in_one_statement(site):
             await site.bus.publish_many("in", ["x"] * size, keys=list(range(size)))
             await test.advance(5)
         assert (calls, len(site.marks()), len(statements)) == ([8, 3], 11, 2)
+    assert statements[0] is statements[1]
 
 
 @pytest.mark.parametrize("driver", POSTGRES_DRIVERS)
