@@ -46,7 +46,8 @@ def print_goals(trials: Mapping[str, Trial], options: argparse.Namespace) -> Non
 
     def cell(database: str, measure: str, base: str | None) -> str:
         if missing := [each for each in (database, base) if each is not None and each not in trials]:
-            return "needs --against" if missing[0].endswith(OF_RELEASE) else f"needs {missing[0]}"
+            system = missing[0].removesuffix(OF_RELEASE)
+            return f"needs {'--against' if system in trials else system}"
         return f"{trials[database].figure(measure) / (trials[base].figure(measure) if base else 1):.2f}"
 
     print("\n| | the release | this checkout | goal |\n|---|---:|---:|---:|")
