@@ -82,3 +82,23 @@ def test_headers_of_any_encoder_are_read_as_protobuf_reads_them(entries) -> None
     check_batch(data)
     assert decode_batch(data).headers == headers_by_protobuf(payload)
     assert decode_batch(BatchCutter(decode_batch(data)).cut(1, 4)).headers == headers_by_protobuf(payload)[1:]
+
+
+#: Few names and values make records share headers. The longer ones look like the header that ends a body.
+NAMES = st.sampled_from(["a", "é", "\x12\x04\n\0\x12\0"])
+FILLED = st.tuples(NAMES, st.binary(min_size=1, max_size=2) | st.just(b"\x12\x04\n\0\x12\0"))
+ANY = FILLED | st.tuples(NAMES | st.just(""), st.sampled_from([b"", b"v"]))
+
+
+@given(st.sampled_from([FILLED, ANY]), st.integers(0, 3), st.integers(0, 2), st.data())
+def test_records_with_any_number_of_headers_keep_them(header, fewest, more, data) -> None:
+    of_record = st.lists(header, min_size=fewest, max_size=fewest + more).map(tuple)
+    headers = data.draw(st.lists(of_record, min_size=2, max_size=12))
+    assert decode_batch(encode_batch([b""] * len(headers), None, None, headers)).headers == headers
+
+
+@pytest.mark.parametrize("counts", [[1], [3], [1, 3], [2, 1, 3]])
+def test_several_headers_are_decoded_without_a_message_for_each(counts, monkeypatch) -> None:
+    monkeypatch.setattr("holdfast.codec.header_column._pair", None)
+    headers = [tuple((name, b"%d" % at) for name in "abc"[: counts[at % len(counts)]]) for at in range(12)]
+    assert decode_batch(encode_batch([b""] * 12, None, None, headers)).headers == headers
