@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from unittest.mock import Mock
 
 import pytest
 
@@ -45,6 +46,30 @@ def test_offsets_stay_and_rows_without_records_merge():
     after = partitions.read_state(replica.w, topic, 0)
     assert (after.start_offset, after.next_offset, after.digest) == (0, 7, before.digest)
     assert (after.rewrites.removed, after.bytes) == (6, partitions.index_at(replica.w, topic, 0, 6).length)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_holes_merge_in_any_order_of_removals(seed):
+    rng, replica, removed = random.Random(seed), Replica(), set()
+    topic = replica.topic()
+    for _ in range(16):
+        replica.do(put(topic, "a=1"))
+    for offset in rng.sample(range(16), 16):
+        replica.do(framed(removal(replica.w, topic, offset)))
+        removed.add(offset)
+        starts = [at for at in range(16) if not {at - 1, at} <= removed]
+        assert [base for base, *_ in rows(replica, topic)] == starts
+
+
+def test_a_draft_looks_for_no_holes_beyond_the_last_one(monkeypatch):
+    replica, topic = filled()
+    replica.do(framed(removal(replica.w, topic, 3)))
+    lookups, draft = Mock(wraps=partitions.index_at), RewriteDraft()
+    later = list(partitions.index_scan(replica.w, topic, 0, 4))
+    monkeypatch.setattr(partitions, "index_at", lookups)
+    for row in later:
+        draft.remove(replica.w, row, range(row.base_offset, row.next_offset))
+    assert [call.args[3] for call in lookups.call_args_list] == [3]
 
 
 def test_a_removed_record_leaves_no_byte_in_its_batch_and_the_others_keep_all_columns():
