@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from contextlib import closing
 from functools import partial
+from unittest.mock import Mock
 
 import google_crc32c
 import pytest
@@ -277,3 +278,23 @@ def test_a_long_run_costs_far_fewer_lines_by_column(store, monkeypatch):
     Paths(monkeypatch).agreed(counted)
     by_row, by_column = lines
     assert by_column < 0.7 * by_row
+
+
+@pytest.mark.parametrize(("count", "size", "by_row"), [(600, 10, 0), (600, 1_400, 0), (200, 10, 1)])
+def test_a_reader_that_is_far_behind_joins_by_column_at_any_size(store, monkeypatch, count, size, by_row):
+    singles(store, [encode_batch([bytes(size)], None, n) for n in range(count)])
+    joins = Mock(wraps=slices._join)
+    monkeypatch.setattr(slices, "_join", joins)
+    assert spans(store)[-1][1] == count - 1
+    assert joins.call_count == by_row
+    Paths(monkeypatch).agreed(lambda: spans(store))
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_both_paths_give_the_same_records_if_their_sizes_differ_widely(seed, store, monkeypatch):
+    rng = random.Random(seed)
+    sizes = [rng.choice([1, 4_000]) for _ in range(8)]
+    singles(store, [encode_batch([rng.randbytes(size)], None, 7) for size in sizes for _ in range(70)])
+    with store.read() as reader:
+        found = Paths(monkeypatch).agreed(partial(read, reader, 0, joins=True, **UNLIMITED))
+        assert found == read(reader, 0, **UNLIMITED)
