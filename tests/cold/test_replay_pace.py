@@ -24,6 +24,14 @@ def test_steps_shrink_only_while_they_are_slow_and_the_disk_is_needed(is_busy, r
     assert fewest <= min(sizes[40:]) <= max(sizes[40:]) <= most
 
 
+@pytest.mark.parametrize(("most", "expected"), [(1_000, [128, 256, 512, 1_000, 1_000]), (4, [4] * 5)])
+def test_a_replay_begins_with_small_steps(most, expected):
+    sizes, pace = [], ReplayPace(SimpleNamespace(is_busy=False), None, most)
+    for _ in expected:
+        pace.step(sizes.append)
+    assert sizes == expected
+
+
 @pytest.mark.parametrize(("is_busy", "passes"), [(False, 1), (True, 20)])
 async def test_replays_take_turns_only_while_the_disk_is_needed(monkeypatch, is_busy, passes):
     monkeypatch.setattr(Loading, "is_busy", is_busy)

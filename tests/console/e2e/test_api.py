@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from contextlib import aclosing
 from datetime import UTC, datetime
 
 import pytest
@@ -229,6 +230,27 @@ async def test_a_search_among_large_records_is_bounded_by_their_bytes(http, bus,
     monkeypatch.setattr(replay, "MAX_EXAMINED_BYTES", 1000)
     await bus.publish_many(topic, ["1" * 600] * 3)
     assert [page["more"] for page in await pages(http, topic, where="key == 'nobody'")] == [True, False]
+
+
+@pytest.mark.parametrize("limit", [1, 3, 6, 7])
+async def test_a_page_ends_its_replay_before_it_formats_records(http, bus, topic, limit, monkeypatch):
+    for number in range(7):
+        await bus.publish(topic, str(number), key="k")
+    events, batches, fields_of = [], replay._Reader.batches, replay.fields_of
+
+    async def noting(reader, **options):
+        try:
+            async with batches(reader, **options) as found:
+                async for batch in found:
+                    yield batch
+        finally:
+            events.append("closed")
+
+    monkeypatch.setattr(replay._Reader, "batches", lambda *reader, **more: aclosing(noting(*reader, **more)))
+    monkeypatch.setattr(replay, "fields_of", lambda record: events.append("record") or fields_of(record))
+    found = await pages(http, topic, limit=limit)
+    assert (values(found), len(found)) == (list(range(7)), -(-7 // limit))
+    assert events[0] == ("closed" if limit < 7 else "record")
 
 
 async def test_a_page_ends_at_its_size(http, bus, topic, monkeypatch):
