@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from holdfast.chaos.sim.bugs.planting import Planted, replaced
+from holdfast.chaos.sim.bugs.planting import Planted, replaced, together
 from holdfast.cluster.routing.census import Offsets
 from holdfast.cluster.routing.cursor import Cursor
 from holdfast.cluster.routing.draft import Draft
@@ -23,13 +23,18 @@ def _skips_when_full() -> AbstractContextManager[None]:
 
 
 def _by_partition() -> AbstractContextManager[None]:
-    stock = Sources.head
+    stock, stock_batch = Sources.head, Sources.batch
 
     def head(*args: Any) -> IndexRow | int:
         found = stock(*args)
         return found if isinstance(found, int) else replace(found, appended_at=0)
 
-    return replaced(Sources, "head", head)
+    def batch(*args: Any) -> SourceBatch:
+        found = stock_batch(*args)
+        found.appended_at = [0] * found.row.count
+        return found
+
+    return together(replaced(Sources, "head", head), replaced(Sources, "batch", batch))
 
 
 def _copies_errors() -> AbstractContextManager[None]:
