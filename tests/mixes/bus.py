@@ -81,23 +81,19 @@ class WatchedBus(TestBus):
             await self.advance(_STEP)
         return condition()
 
-    async def wait_until_empty(self, waiting, repeated=lambda: 0, uncounted=lambda: 0):
+    async def wait_until_empty(self, waiting, repeated=lambda: 0, longer=0.0):
         """Let time pass while fewer records wait or more were ``repeated``, and return the rest.
 
         Args:
-            uncounted: returns how many seconds of the run so far use up no patience.
+            longer: the seconds that the next record may need beyond the usual patience.
         """
-
-        def now():
-            return self.clock.time() - uncounted()
-
-        left, end = waiting(), now() + _PATIENCE
-        while left and now() < end:
+        left, end = waiting(), self.clock.time() + _PATIENCE + longer
+        while left and self.clock.time() < end:
             repeated_before = repeated()
             await self.advance(_STEP)
             before, left = left, waiting()
             if len(left) < len(before) or repeated() > repeated_before:
-                end = now() + _PATIENCE
+                end = self.clock.time() + _PATIENCE + longer
         return left
 
     def _living(self):
