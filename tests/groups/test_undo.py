@@ -194,6 +194,21 @@ def test_a_repeated_undo_says_so_and_offers_no_way_back_that_would_repeat_record
     assert (shop.parked(), shop.work()) == ([1], [])
 
 
+def test_an_undo_that_the_log_holds_twice_keeps_the_work_in_between(shop, monkeypatch):
+    shop.stuck()
+    back = shop.way_back("group seek g --to latest")
+    broker, entries = shop.test._bus._broker, []
+    apply = broker.apply
+    with monkeypatch.context() as patch:
+        patch.setattr(broker, "apply", lambda entry: entries.append(entry) or apply(entry))
+        shop.run(f"{back} --yes")
+    shop.publish("xy")
+    assert (len(shop.work()), bool(entries)) == (2, True)
+    for entry in entries:
+        apply(entry)
+    assert (shop.parked(), shop.work()) == ([1], [])
+
+
 @pytest.mark.parametrize("undo_id", [-1, 1 << 63, "7", 7])
 def test_a_bad_id_or_that_of_another_group_is_refused(shop, undo_id):
     shop.stuck()
