@@ -29,12 +29,20 @@ call_command("migrate", verbosity=0)
 
 from holdfast.integrations.django import database as statements  # noqa: E402
 from holdfast.integrations.django import publish, publish_many  # noqa: E402
+from holdfast.integrations.django import relay as project_relay  # noqa: E402
 from holdfast.integrations.django.relay import ProjectRelay  # noqa: E402
 from holdfast.integrations.django.tables.models import Outbox  # noqa: E402
 
 statements.has_relays = lambda: False  # A commit does not wake the relay within the process.
 usual = pace.Pace.pause.fget
 pace.Pace.pause = property(lambda it: 3600 if it.has_listener else usual(it))
+
+
+def refuse_pooler(_connection):
+    assert not pace.has_relays(), "behind a session pooler, the listener's check needs a third connection"
+
+
+project_relay.refuse_pooler = refuse_pooler
 
 
 async def relayed():

@@ -32,11 +32,9 @@ from tests.support.waiting import eventually
 
 with_each_driver = pytest.mark.parametrize("driver", [*POSTGRES_DRIVERS, *filter(find_spec, ["pg8000"])])
 with_psycopg = pytest.mark.parametrize("driver", ["psycopg"])
-#: These are the sessions of a site's engine that do not have the relay's lock.
-OTHERS = """
-FROM pg_stat_activity WHERE client_port > 0
-AND pid NOT IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory')
-"""
+#: These are the sessions of a site's engine, and those among them that do not have the relay's lock.
+SESSIONS = "FROM pg_stat_activity WHERE client_port > 0"
+OTHERS = f"{SESSIONS} AND pid NOT IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory')"
 END_OTHERS = f"SELECT pg_terminate_backend(pid) {OTHERS}"
 CHANNEL = "SELECT 'holdfast_' || CAST(CAST('holdfast_outbox' AS regclass) AS oid)"
 
@@ -63,7 +61,8 @@ def site_at(server, driver, *, user="holdfast", port=None, **options):
 @pytest.fixture
 async def site(postgres, driver):
     made = site_at(postgres, driver, poolclass=sa.NullPool)
-    await eventually(lambda: not made.rows(f"SELECT pid {OTHERS}"))
+    # An earlier test may have left a connection to the garbage collector.
+    await eventually(lambda: not made.rows(f"SELECT pg_terminate_backend(pid) {SESSIONS}"))
     yield made
     made.plain.dispose()
 
@@ -109,7 +108,7 @@ async def test_a_commit_wakes_the_relay_also_after_its_listener_was_lost(site, n
             site.rows(END_OTHERS)
             await eventually(lambda: "listens for commits is lost" in caplog.text)
         await wakes(site)
-    await eventually(lambda: not site.rows("SELECT pid FROM pg_stat_activity WHERE client_port > 0"))
+    await eventually(lambda: not site.rows(f"SELECT pid {SESSIONS}"))
     gc.collect()  # SQLAlchemy logs a connection that was not returned when it is collected.
     assert [each.message for each in caplog.records if each.levelno >= logging.WARNING] == []
 
@@ -173,7 +172,7 @@ async def test_a_listener_that_hears_nothing_holds_up_no_row(site, monkeypatch):
 
 
 @with_psycopg
-async def test_a_frozen_listener_keeps_no_lock_and_has_the_limits_of_tcp(site):
+async def test_the_listener_keeps_no_lock_and_has_only_the_limits_of_tcp(site):
     with site.engine.connect() as connection:
         connection.exec_driver_sql("SET idle_session_timeout = '1h'")
         site.database._listen(connection)
@@ -222,7 +221,9 @@ async def test_the_listener_leaves_a_pool_of_one_connection_to_the_handlers(post
         assert site.engine.pool.checkedout() == 0
 
 
-async def test_the_listener_keeps_no_connection_of_a_pool_behind_the_engine(postgres, monkeypatch):
+@pytest.fixture
+def gave_up(monkeypatch):
+    """Return an event that is set once a listener has found that it can never listen."""
     ended, usual = asyncio.Event(), Listener.run
 
     async def run(listener):
@@ -230,10 +231,24 @@ async def test_the_listener_keeps_no_connection_of_a_pool_behind_the_engine(post
         ended.set()
 
     monkeypatch.setattr(Listener, "run", run)
+    return ended
+
+
+@with_psycopg
+async def test_the_relay_polls_on_an_event_loop_that_watches_no_sockets(site, gave_up, monkeypatch):
+    monkeypatch.setattr(asyncio.get_running_loop(), "add_reader", Mock(side_effect=NotImplementedError))
+    async with serving(site):
+        await eventually(gave_up.is_set)
+        await eventually(lambda: not site.rows(f"SELECT pid {OTHERS}"))
+        await relayed(site)
+        assert not is_listening()
+
+
+async def test_the_listener_keeps_no_connection_of_a_pool_behind_the_engine(postgres, gave_up):
     with ConnectionPool(postgres.dsn, min_size=2, close_returns=True) as pool:
         site = site_at(postgres, "psycopg", creator=pool.getconn, poolclass=sa.NullPool)
         async with serving(site):
-            await eventually(ended.is_set)
+            await eventually(gave_up.is_set)
             await off_loop(site.engine, lambda engine: engine.connect().close())
             await relayed(site)
 

@@ -156,7 +156,7 @@ class Slow(Timed):
 
 @pytest.mark.parametrize(
     ("read", "round_trip", "interval"),
-    [(0.001, 0, 0.01), (0.022, 0, 0.22), (0.022, 0.02, 0.24), (0.5, 0, 1.5), (0, 0.02, 0.03)],
+    [(0.001, 0, 0.01), (0.022, 0, 0.22), (0.022, 0.02, 0.24), (0.5, 0, 0.9), (0, 0.02, 0.03)],
     ids=["quick", "slow", "slow and distant", "very slow", "only distant"],
 )
 @in_virtual_time
@@ -183,6 +183,18 @@ async def test_the_relay_rests_while_each_slow_read_finds_a_row_but_not_with_a_b
             outbox.put(database, "t", b"a")
         await asyncio.sleep(0.22 + 21 * 0.022)
         assert relay.published == 1_200
+
+
+@in_virtual_time
+async def test_after_slow_reads_no_row_waits_half_a_second_for_the_next_read():
+    outbox = Slow()
+    outbox.read = 0.2
+    async with relaying(outbox) as (relay, database):
+        relay._pace.has_listener = True
+        for second in range(0, 20, 4):
+            asyncio.get_running_loop().call_later(second, put_elsewhere, outbox, database)
+        assert max(await outbox.pauses(20)) - outbox.read < 0.5
+        assert relay.published == 5
 
 
 @in_virtual_time
