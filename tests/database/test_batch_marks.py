@@ -18,8 +18,8 @@ def record(offset, topic="in", headers=()):
     return Record(topic, 0, offset, None, b"", 0, 1_000_000, headers)
 
 
-def redriven(offset, original):
-    place = {names.REDRIVE_TOPIC: b"in", names.REDRIVE_PARTITION: b"0", names.REDRIVE_APPEND_US: b"1000000"}
+def redriven(offset, original, topic=b"in"):
+    place = {names.REDRIVE_TOPIC: topic, names.REDRIVE_PARTITION: b"0", names.REDRIVE_APPEND_US: b"1000000"}
     return record(offset, headers=(*place.items(), (names.REDRIVE_OFFSET, b"%d" % original)))
 
 
@@ -55,6 +55,24 @@ async def test_a_batch_is_judged_as_its_records_are_one_by_one(site, seed):
     singly = await transact(site, lambda db: play(db, lambda db: [inbox.begin(db, it) for it in batch]))
     assert together == singly
     assert 10 < sum(together[0]) < 30
+
+
+async def test_odd_text_in_the_header_of_a_copy_changes_no_other_mark(site):
+    odd = ['a"}, {\\u0041 :part %s', "\N{PACKAGE}", "null", ""]
+    copies = [redriven(at, 1, topic.encode()) for at, topic in enumerate(odd)]
+    copies.append(redriven(9, 1, "\ud800".encode(errors="surrogatepass")))  # This names no original.
+
+    def play(connection):
+        are_new = inbox._begin_all(connection, copies * 2)
+        return are_new, {topic for topic, _, _ in connection.exec_driver_sql(MARKS)}
+
+    assert await transact(site, play) == ([True] * 5 + [False] * 5, {"in", *odd})
+
+
+@pytest.mark.parametrize("driver", ["psycopg"])
+def test_a_header_that_postgresql_cannot_store_fails_the_call(site):
+    with site.plain.connect() as connection, pytest.raises(sa.exc.DBAPIError):
+        inbox._begin_all(connection, [record(1), redriven(2, 1, b"in\0")])
 
 
 async def test_a_refused_copy_does_not_take_the_mark_of_its_original(site):
