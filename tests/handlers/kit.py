@@ -8,6 +8,7 @@ from collections.abc import Awaitable
 from types import SimpleNamespace
 from typing import Any
 
+from holdfast.client.consuming.collecting import Collecting
 from holdfast.client.consuming.consumer import NOTHING
 from holdfast.client.consuming.record_states import Obstacle
 from holdfast.client.handlers.definition.subscriber import Options
@@ -61,7 +62,7 @@ class FakeConnection:
         self.extended: list[tuple[int, float]] = []
         self.asked: list[int] = []
         self.closed = self.by_transaction = False
-        self.link = SimpleNamespace(drain=turns)
+        self.link = SimpleNamespace(drain=turns, collecting=Collecting())
         self.committed: dict[tuple[str, int], int] = {}
         self.definition: bus_pb2.GroupDefinition | None = None
         self.compacted_topics = self.absent_topics = frozenset()

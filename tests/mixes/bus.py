@@ -11,8 +11,10 @@ from unittest.mock import patch
 
 from holdfast.client.handlers.scheduling.core import RunnerCore
 from holdfast.client.publishing import commit
+from holdfast.cluster.delivery.group.shared.ack_interval import backlog_interval_ms
 from holdfast.cluster.names import replay_of
 from holdfast.testing import TestBus
+from holdfast.testing.member import LocalLink
 from tests.support.scheduler_kit import unpack
 
 from .history import Delivery
@@ -25,6 +27,36 @@ _STEP = 4.0
 _PATIENCE = 600.0
 #: A commit waits for this many seconds before its next attempt.
 _COMMIT_PAUSE = 0.05
+
+
+class _CollectingLink(LocalLink):
+    """Collects acks in a backlog as a stream does, but in virtual time. A user's test bus never does."""
+
+    def __init__(self, clock, history, *given, **named):
+        self._clock, self._history = clock, history
+        self._is_urgent, self._alarm_at = False, None
+        super().__init__(*given, **named)
+        requests = self.core.requests
+        self.core.requests = lambda _: requests(clock.time())
+
+    def flush_now(self):
+        self._is_urgent = True
+
+    def _send_requests(self, session):
+        until = None if self._is_urgent else self.core.collects_until(self._clock.time())
+        if until is None or not self.core.collecting.interval:
+            self._is_urgent = False
+            return super()._send_requests(session)
+        if until != self._alarm_at and self.core.records.settles.acks:
+            self._alarm_at = until
+            self._history.collections += 1
+            self._clock.call_later(until - self._clock.time(), lambda: None)
+        return False
+
+    def _encode(self, session, fetched):
+        response, state = super()._encode(session, fetched), self._broker.live._of[session].state
+        response.delivery.backlog_interval_ms = backlog_interval_ms(state, session.holder)
+        return response
 
 
 class WatchedBus(TestBus):
@@ -59,6 +91,11 @@ class WatchedBus(TestBus):
             sleep=lambda _: self.clock.sleep(_COMMIT_PAUSE), get_running_loop=asyncio.get_running_loop
         )
         return patch.object(commit, "asyncio", timers)
+
+    def collecting_acks(self):
+        """Let the workers of a mix with ``stocks`` hear of backlogs."""
+        link = partial(_CollectingLink, self.clock, self._history)
+        return patch("holdfast.testing.bus.LocalLink", link if self._history.mix.has("stocks") else LocalLink)
 
     def noting_handovers(self):
         """Note when a worker is asked to give up a partition."""

@@ -24,6 +24,7 @@ class Item:
     Attributes:
         is_wanted: the group reads the record's topic from before the record, and its filter selects it.
         is_old: the record is in the history that a replay reads.
+        is_brief: its call is short enough for a stock.
         is_given_up: an operator has skipped, discarded or erased it.
         is_moved: an operator has made it come again out of order.
         restored_at: when an operator first asked for its delivery while it was parked.
@@ -39,6 +40,7 @@ class Item:
     is_old: bool
     partition: int = 0
     offset: int = 0
+    is_brief: bool = False
     is_given_up: bool = False
     is_moved: bool = False
     restored_at: float = math.inf
@@ -113,6 +115,7 @@ class History:
         deaf_kind: the kind of records whose calls ignore their cancellation at present.
         handovers: each request to give up a partition, as (time, topic, partition, whether of the replay).
         fast_deliveries: how many deliveries took the fast path.
+        collections: how often a worker has let its acks wait in a backlog.
         loads: counts the steps of loads, and the actions that fall into them.
     """
 
@@ -129,6 +132,7 @@ class History:
     is_cured: bool = False
     deaf_kind: str | None = None
     fast_deliveries: int = 0
+    collections: int = 0
     loads: GroupLoads = field(default_factory=GroupLoads)
 
     def require(self, holds, text):

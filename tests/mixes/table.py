@@ -11,6 +11,8 @@ from holdfast import Breaker, Retry
 
 #: These are seconds: of a healthy call, until a call times out, and between two looks at timeouts.
 QUICK, TIMEOUT, SWEEP = 1.0, 20.0, 5.0
+#: A call of the choice ``stocks`` takes this many seconds, and a crash may repeat the calls of so many.
+BRIEF, COLLECTED = 0.022, 0.1
 #: A worker that is stopped may finish its work for this many seconds.
 GRACE = 3 * TIMEOUT
 #: A call that ignores its cancellation takes this many seconds, which is more than twice ``max_lease``.
@@ -133,6 +135,9 @@ IN_LOADS = {
     "change_leader": "election",
 }
 
+#: One of these actions falls into the backlog of the choice ``stocks``.
+IN_STOCKS = ("kill_worker", "change_leader", "deploy", "pause_group")
+
 #: These choices change how another choice is played.
 VARIANTS = {
     # From the arrival of the bad records on, the calls for this kind take long, and go on when cancelled.
@@ -147,6 +152,12 @@ VARIANTS = {
     "small_table": flag("flaky", excludes=" ".join([_UNLEASED, *(it for it in KINDS if it not in _PASSING)])),
     # The first worker reads only the second topic, and the others only the first.
     "own_topics": flag("topics", "workers", _SHARED),
+    # Workers with brief calls work off a backlog, in which they hold a stock and collect their acks.
+    "stocks": flag(
+        " ".join(IN_STOCKS),
+        excludes="semantics fair_by rate_limit max_lease max_unacked batch prefetch=least prefetch_bytes "
+        "tiny_steps",
+    ),
     # A retry becomes due while a backlog waits for the same limit, long after the previous retry.
     "timed_retry": flag(
         "tenant_concurrency tenant_rate rate_limit", _SHARED, excludes="retry=1 breaker start_replay"

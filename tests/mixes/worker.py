@@ -11,7 +11,7 @@ from typing import Literal
 from holdfast import Outcome, ParkRecord, Record, RejectRecord, RetryLater, Transaction, subscriber
 
 from .history import Handling
-from .table import BACKOFF, DEAF, GRACE, LIMITS, OPTIONS, QUICK, RESTART, TIMEOUT
+from .table import BACKOFF, BRIEF, DEAF, GRACE, LIMITS, OPTIONS, QUICK, RESTART, TIMEOUT
 
 GROUP, DEAD, RESULTS = "g", "dead", "results"
 #: Only a group's definition has these options, or the mix uses them for something else.
@@ -171,6 +171,8 @@ class Worker:
             clock.call_later(QUICK / 2, lambda: self.kill("crash"))
         if self._history.deaf_kind in kinds:
             await self._hang_deafly(handlings)
+        elif handlings[0].item.is_brief:
+            await clock.sleep(BRIEF)
         else:
             await clock.sleep(
                 2 * TIMEOUT if "hangs" in kinds else TIMEOUT / 2 if "fails_slowly" in kinds else QUICK

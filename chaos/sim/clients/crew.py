@@ -42,6 +42,8 @@ class Crew(Work):
     topics = {topic: 3, dead: 1, _MADE: 1}
     #: This share of the calls is slow.
     slow = 0.4
+    #: Each other call takes this many seconds during the storm.
+    quick_seconds = _MOMENT
     #: If true, its programs neither freeze nor end during a usual storm.
     is_steady = False
 
@@ -285,8 +287,9 @@ class Hand(Worker):
     async def _work_on(self, records: Sequence[Record], note: Called) -> None:
         rng, work = self.rng, self.work
         slow = not self.settling and rng.random() < work.slow
+        quick = _MOMENT if self.settling else work.quick_seconds
         try:
-            await asyncio.sleep(work.longest * rng.random() ** 2 if slow else _MOMENT)
+            await asyncio.sleep(work.longest * rng.random() ** 2 if slow else quick)
         except asyncio.CancelledError:
             if self.state == "down":
                 raise

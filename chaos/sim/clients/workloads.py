@@ -10,6 +10,7 @@ from holdfast.chaos.checker.cut_events import TakenCut
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.sim.clients.actor import Actor
 from holdfast.chaos.sim.clients.archiving import Archiver
+from holdfast.chaos.sim.clients.backlogs import Backlog
 from holdfast.chaos.sim.clients.callers import Caller, Calls
 from holdfast.chaos.sim.clients.compaction import Rewriter
 from holdfast.chaos.sim.clients.consumers import Consumer
@@ -69,6 +70,7 @@ _WORKS: dict[
     "machines": (Busy, Colocated, "machine"),
     "deadly": (Deadly, Victim, "victim"),
     "quiet": (Quiet, Hand, "quiet"),
+    "backlog": (Backlog, Hand, "backlog"),
 }
 
 

@@ -74,6 +74,7 @@ GUESTS: dict[str, float] = {
     "pauses": 0.3,  # an operator who pauses the groups of other guests
     "recalls": 0.3,  # an operator who stops the work of healthy handlers
     "quiet": 0.4,  # handlers that wait for single records
+    "backlog": 0.15,  # handlers that hold a stock, and collect their acks
 }
 
 #: Scenarios, and the kinds of faults in their plans; none: the scenario draws its own.
