@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -212,6 +212,73 @@ def test_a_none_causes_no_walk_through_the_value(hold: Any, monkeypatch: pytest.
 @pytest.mark.parametrize("part", [Upload(), msgspec.Raw(b"1"), MappingProxyType({"upload": Upload()})])
 def test_a_none_does_not_change_which_values_are_accepted(part: Any) -> None:
     assert to_value([part, None]) == to_value([part]).removesuffix(b"]") + b",null]"
+
+
+class Part(pydantic.BaseModel):
+    type: str = "a field may have this name"
+    weight: Annotated[float, pydantic.AfterValidator(abs)] = 1.0
+
+
+class Whole(pydantic.BaseModel, extra="allow"):
+    parts: list[Part | Whole] = []
+    rates: dict[str, tuple[float, Decimal]] = {}
+    at: datetime = NOON
+    note: str | None = None
+
+
+class Computing(Part):
+    @pydantic.computed_field
+    def ratio(self) -> float:
+        return math.nan
+
+
+class Serializing(pydantic.BaseModel):
+    unset: Annotated[int | None, pydantic.WrapSerializer(lambda _value, _next: math.nan)] = None
+
+
+class Overriding(pydantic.BaseModel):
+    def model_dump(self, **_: Any) -> Any:
+        return {"ratio": math.nan}
+
+    def model_dump_json(self, **_: Any) -> str:
+        return msgspec.json.encode(self.model_dump()).decode()
+
+
+@pydantic.dataclasses.dataclass
+class ComputingData:
+    @pydantic.computed_field
+    def ratio(self) -> float:
+        return math.nan
+
+
+@pytest.mark.parametrize(
+    "model",
+    [
+        Whole(parts=[Part(), Whole(parts=[Part(weight=math.inf)])]),
+        Whole(rates={"a": (math.nan, Decimal(1))}),
+        Whole(parts=[Whole(further=math.nan)]),
+        Whole(parts=[Part.model_construct(weight=Money("nan"))]),
+        pydantic.RootModel[list[float]]([math.nan]),
+        Computing(),
+        Serializing(),
+        Overriding(),
+        AnyModel(held=ComputingData()),
+        pydantic.create_model("Holder", held=(ComputingData, ...))(held=ComputingData()),
+    ],
+)
+def test_a_model_is_refused_wherever_its_nan_comes_from(model: Any) -> None:
+    with pytest.raises(InvalidArgumentError, match="not finite"):
+        to_value(model)
+
+
+def test_a_none_causes_no_second_dump_of_a_usual_model(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(encoding, "_dump_has_nan", None)
+    to_value(Whole(parts=[Part(), Whole(rates={"a": (0.5, Decimal(1))})]))
+
+
+def test_a_nan_that_a_model_does_not_write_is_accepted() -> None:
+    kind = pydantic.create_model("Hiding", ratio=(float, pydantic.Field(0, exclude=True)), note=(None, None))
+    assert to_value(kind(ratio=math.nan)) == b'{"note":null}'
 
 
 def test_a_list_that_holds_itself() -> None:
