@@ -13,6 +13,7 @@ from cloudevents.core.v1.event import CloudEvent
 
 import holdfast
 from holdfast import GroupDefinition
+from holdfast.headers import REDRIVE_COUNT
 from holdfast.web.api import json_limits as counting
 from holdfast.web.api import replay
 from tests.support.console import next_event, ok, refusal, serve
@@ -251,6 +252,29 @@ async def test_a_page_ends_its_replay_before_it_formats_records(http, bus, topic
     found = await pages(http, topic, limit=limit)
     assert (values(found), len(found)) == (list(range(7)), -(-7 // limit))
     assert events[0] == ("closed" if limit < 7 else "record")
+
+
+@pytest.mark.parametrize("limit", [1, 2, 100])
+async def test_pages_pass_erased_records_and_keep_each_append_time(http, bus, topic, limit):
+    await bus.create_topic(single := f"{topic}-single", partitions=1)
+    for number in range(6):
+        await bus.publish(single, str(number), key="gone" if number in (1, 2, 5) else "kept")
+    await bus.publish_many(single, ["6", "7", "8", "9"], ["gone", "kept", "gone", "kept"])
+    await bus.erase(single, ["gone"])
+    found = await pages(http, single, limit=limit)
+    assert values(found) == [0, 3, 4, 7, 9]
+    url = f"/v1/topics/{single}/partitions/0/records"
+    alone = [ok(await http.get(f"{url}/{offset}")) for offset in values(found)]
+    assert [record for page in found for record in page["records"]] == alone
+
+
+@pytest.mark.parametrize("query", [{"where": "json > 3"}, {"skip_redriven": True}])
+async def test_a_page_goes_on_behind_a_batch_that_it_leaves_out(http, bus, topic, query, monkeypatch):
+    monkeypatch.setattr("holdfast.client.model.inputs.marks_copy", lambda _: False)  # Let it publish copies.
+    headers = {REDRIVE_COUNT: "1"} if "skip_redriven" in query else None
+    await bus.publish_many(topic, ["1", "2", "3"], ["k"] * 3, headers=headers)
+    await bus.publish(topic, "4" + " " * 50_000, key="k")  # This record is too large to be joined.
+    assert values(await pages(http, topic, limit=2, **query)) == [4]
 
 
 async def test_a_page_ends_at_its_size(http, bus, topic, monkeypatch):
