@@ -35,6 +35,16 @@ def test_a_backlog_takes_few_messages_and_keeps_all_slots_busy(ordering, concurr
             scene.check_order()
 
 
+def test_a_new_worker_gets_its_confirmations_with_its_records(monkeypatch):
+    with Scene(monkeypatch) as scene:
+        scene.start(4)
+        scene.publish(2_000)
+        scene.wait(0.5)
+        scene.messages.clear()
+        scene.wait(1)
+        assert scene.messages.total() <= 2 * scene.messages["settle"] + 4
+
+
 def test_one_busy_key_takes_few_messages_and_leaves_free_slots_to_other_keys(monkeypatch):
     with Scene(monkeypatch) as scene:
         scene.start(concurrency=4)
