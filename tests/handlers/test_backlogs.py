@@ -171,6 +171,17 @@ def test_long_jobs_are_prefetched_and_acknowledged_as_without_a_backlog(ordering
     assert now == before
 
 
+def test_a_small_prefetch_turns_stocks_and_collecting_off(monkeypatch):
+    def play(scene):
+        scene.start(concurrency=8, prefetch=16)
+        scene.seconds = {value: 0.01 + value % 7 / 100 for value in range(400)}
+        scene.publish(400)
+        scene.finish()
+
+    now, before = calls_with_and_without_stocks(monkeypatch, play)
+    assert now == before
+
+
 def test_a_small_tenant_waits_no_longer_beside_a_backlog(monkeypatch):
     def play(scene):
         scene.start(2, fair_by="tenant")
