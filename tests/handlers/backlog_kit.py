@@ -45,8 +45,12 @@ class Scene:
         #: The seconds of the calls for some records, and the records that kill their workers.
         self.seconds: dict[int, float] = {}
         self.killers: set[int] = set()
+        #: If true, the calls block their event loop.
+        self.blocks = False
         self.crashes = self.published = self.most_held = 0
         self.messages = Counter()
+        #: The number of calls that had ended when each Settle with acks was sent.
+        self.ended_at_acks: list[int] = []
         self._count_messages(monkeypatch)
         self._process = self.stage.program("operator")
         self.bus = self.run(self._process.client(OPTIONS).__aenter__())
@@ -57,6 +61,8 @@ class Scene:
 
         async def counted_send(link, call, request):
             self.messages[request.WhichOneof("kind")] += 1
+            if request.settle.acks:
+                self.ended_at_acks.append(len(self.calls))
             await send(link, call, request)
 
         def counted_receive(link, response):
@@ -106,7 +112,10 @@ class Scene:
                 self.stage.sim.world.at(self.now, worker.process.kill)
                 self.stage.sim.world.at(self.now + 0.5, lambda: self.add_worker(call, options))
                 await asyncio.Event().wait()
-            await asyncio.sleep(self.seconds.get(value, call))
+            if self.blocks:
+                self.stage.sim.world.now += self.seconds.get(value, call)
+            else:
+                await asyncio.sleep(self.seconds.get(value, call))
             self.calls.append(Call(number, value, record.key, record.attempt, began, self.now))
 
         async def work():

@@ -1,6 +1,7 @@
 """In a backlog, quick handlers hold a stock and collect their acks. Nobody else waits longer for that."""
 
 from collections import Counter
+from itertools import pairwise
 
 import pytest
 
@@ -71,6 +72,18 @@ def test_a_crash_repeats_at_most_100_ms_of_work_and_costs_no_attempt(ordering, a
         assert {it.attempt for it in scene.calls} == {1}
         if ordering != "none":
             scene.check_order()
+
+
+@pytest.mark.parametrize("concurrency", [1, 8])
+def test_calls_that_block_the_event_loop_do_not_keep_acks_from_leaving(concurrency, monkeypatch):
+    with Scene(monkeypatch, partitions=1) as scene:
+        scene.start(concurrency=concurrency)
+        scene.blocks, scene.seconds = True, dict.fromkeys(range(400, 404), 0.3)
+        scene.publish(500)
+        scene.finish()
+        assert scene.most_held > 2 * COLLECTED
+        for first, end in pairwise(scene.ended_at_acks):
+            assert sum(it.ended - it.began for it in scene.calls[first:end][:-1]) <= 0.1 + 2 * CALL
 
 
 def test_the_ack_of_a_long_call_among_quick_ones_is_not_collected(monkeypatch):
@@ -206,6 +219,21 @@ def test_a_group_whose_limit_counts_held_records_gets_no_stock(limit, monkeypatc
         scene.publish(200)
         scene.finish()
         assert scene.most_held <= 4
+
+
+@pytest.mark.parametrize("max_unacked", [100, 500])
+def test_stocks_leave_room_under_max_unacked(max_unacked, monkeypatch, caplog):
+    with Scene(monkeypatch, partitions=1) as scene:
+        scene.run(scene.bus.create_topic("dead", partitions=1))
+        definition = GroupDefinition(
+            topics=["t"], ordering="key", retry=Retry(3), dead_letter="dead", max_unacked=max_unacked
+        )
+        scene.run(scene.bus.create_group("g", definition))
+        scene.start(4)
+        scene.publish(800)
+        scene.finish()
+        assert scene.calls[-1].ended - scene.calls[0].began <= 1.05 * 200 * CALL
+        assert "max_unacked" not in caplog.text
 
 
 @pytest.mark.parametrize("keys", [None, 12])
