@@ -118,9 +118,12 @@ class Scene:
                 await asyncio.sleep(self.seconds.get(value, call))
             self.calls.append(Call(number, value, record.key, record.attempt, began, self.now))
 
+        self.serve(worker, handle)
+
+    def serve(self, worker, handler):
         async def work():
             async with worker.process.client(OPTIONS) as worker.bus:
-                worker.bus.include(handle)
+                worker.bus.include(handler)
                 await worker.bus.run(signals=False)
 
         worker.task = worker.process.loop.create_task(work())

@@ -4,10 +4,14 @@ from collections import Counter
 from itertools import pairwise
 
 import pytest
+from sqlalchemy import MetaData, create_engine
+from sqlalchemy.orm import Session, sessionmaker
 
-from holdfast import GroupDefinition, Retry
+from holdfast import GroupDefinition, Record, Retry, subscriber
+from holdfast.client.handlers.execution.threads import Threads
+from holdfast.integrations.sqlalchemy import Database
 
-from .backlog_kit import CALL, Scene
+from .backlog_kit import CALL, Call, Scene, Worker
 
 ORDERINGS = ("key", "none", "partition")
 #: A worker handles so many records in 100 ms. One more is running, and one more ack may be on its way.
@@ -34,6 +38,39 @@ def test_a_backlog_takes_few_messages_and_keeps_all_slots_busy(ordering, concurr
         assert not scene.repeats
         if ordering != "none":
             scene.check_order()
+
+
+@pytest.mark.parametrize("has_inbox", [False, True])
+def test_a_plain_function_takes_few_messages_also_with_once(has_inbox, monkeypatch, tmp_path):
+    engine, metadata = create_engine(f"sqlite:///{tmp_path}/db"), MetaData()
+    database = Database(sessionmaker(engine), metadata)
+    metadata.create_all(engine)
+
+    def plain(record: Record):
+        began = scene.now
+        scene.stage.sim.world.now += CALL
+        scene.calls.append(Call(0, int(record.value), record.key, record.attempt, began, scene.now))
+
+    def with_session(record: Record, db: Session):
+        plain(record)
+
+    options = {"ordering": "key", "concurrency": 1, "retry": Retry(3), "dead_letter": "dead"}
+    if has_inbox:
+        options["once"] = database
+    handler = subscriber("t", group="g", start="earliest", **options)(with_session if has_inbox else plain)
+    with Scene(monkeypatch) as scene:
+        worker = Worker(scene.stage.program("worker"))
+        # Real threads have no place in virtual time.
+        monkeypatch.setattr(Threads, "submit", lambda _, call: worker.process.loop.call_soon(call))
+        scene.serve(worker, handler)
+        scene.wait(2)
+        scene.messages.clear()
+        scene.publish(400, keys=100)
+        scene.finish()
+        assert scene.messages.total() <= 0.35 * 400
+        assert not scene.repeats
+        scene.check_order()
+    engine.dispose()
 
 
 def test_a_new_worker_gets_its_confirmations_with_its_records(monkeypatch):
