@@ -385,6 +385,16 @@ async def test_an_undo_that_a_colleague_has_done_since_the_question_reports_no_s
     assert "The question is out of date" in words(done.text)
 
 
+async def test_the_question_names_the_group_whose_undo_a_move_would_use_up(shop):
+    await shop.bus.create_group("Mail", GroupDefinition(topics="orders"))
+    back = str(replace(await shop.bus.group_position("Mail"), undo_id=7))
+    await shop.bus.delete_group("Mail", undo_id=7)
+    assert "undo of the deleted group 'Mail'" in words(await get(shop, "/groups/billing/move", to=back))
+    await shop.bus.create_group("Mail", GroupDefinition(topics="orders"))
+    page = words(await get(shop, "/groups/billing/move", to=back))
+    assert ("undo of group 'Mail'" in page, "Seek the group" in page) == (True, False)
+
+
 async def test_the_preview_of_a_move_counts_and_shows_only_what_the_filter_lets_through(shop):
     await shop.bus.create_topic("mixed", partitions=1)
     await shop.bus.publish_many("mixed", [b"x"] * 3, ["unwanted", "chosen", "unwanted"])

@@ -279,7 +279,8 @@ def test_a_state_is_kept_for_a_day_and_then_the_undo_warns_first(shop, line):
     shop.test.advance(7_200)
     assert shop.rows() == (0, 0)
     assert shop.read(lambda r: (saved_flows.total(r), flow_homes.idle_retries(r))) == (0, 0)
-    assert "warning: this undo is not exact" in shop.run(back + " --yes" * ("seek" in line)).err
+    said = shop.run(back + " --yes" * ("seek" in line)).err
+    assert ("warning: this undo is not exact" in said, said.count("not exact")) == (True, 1), said
     assert shop.work() == [1, 2, 3]
 
 
@@ -425,12 +426,41 @@ def test_a_refused_undo_of_another_group_leaves_no_work_in_the_state_of_a_living
     back = shop.way_back("group seek g --to latest")
     shop.bus.create_group("h", GroupDefinition(topics="t", ordering="none", start="earliest"))
     shop.work("h", park=[1])
+    shop.bus.delete_group("h")
+    definition = GroupDefinition(topics="t", ordering="none", start=re.search(r"position:[^ ]+", back)[0])
     with monkeypatch.context() as patch:
         patch.setattr("holdfast.cluster.state.saving.check_retry_room", _refuse)
         with pytest.raises(LimitExceededError):
-            shop.bus.seek_group("h", None, re.search(r"position:[^ ]+", back)[0])
+            shop.bus.create_group("h", definition)
     shop.run(f"{back} --yes")
     assert (shop.parked(), shop.work()) == ([1], [4])
+
+
+@pytest.mark.parametrize("line", ["group delete g", "group seek g --to latest"])
+def test_a_seek_of_the_wrong_group_is_refused_and_leaves_the_owner_its_undo(shop, line):
+    shop.stuck()
+    position = re.search(r"position:[^ ]+", shop.way_back(line))[0]
+    shop.create()
+    shop.bus.create_group("h", GroupDefinition(topics="t", start="latest"))
+    for option in ("--dry-run", "--yes"):
+        said = shop.run(f"group seek h --to {position} {option}", status=1).err
+        assert ("undo of group 'g'" in said, "to move back" in said) == (True, False)
+    with pytest.raises(InvalidArgumentError, match="undo of group 'g'"):
+        shop.bus.seek_group("h", None, position)
+    assert shop.work("h") == []
+    shop.run(f"group seek h --yes --to {re.sub(r':undo=[0-9a-f]+', '', position)}")
+    shop.run(f"group seek g --yes --to {position}")
+    assert (shop.parked(), shop.work(), shop.work("h")) == ([1], [], [1, 2, 3])
+
+
+def test_the_question_names_the_deleted_group_whose_undo_a_seek_uses_up(shop):
+    shop.stuck()
+    seek = f"group seek h --to {re.search(r'position:[^ ]+', shop.way_back('group delete g'))[0]}"
+    shop.bus.create_group("h", GroupDefinition(topics="t", start="earliest"))
+    assert "uses up the undo of the deleted group 'g'" in shop.run(seek, answer=True).questions[0]
+    assert (shop.parked("h"), shop.work("h")) == ([1], [])
+    shop.create(start="latest")
+    assert shop.run(f"{seek} --yes").err.count("was done already") == 1
 
 
 @pytest.fixture
@@ -456,7 +486,7 @@ def test_no_other_group_skips_the_work_of_a_failed_takeover(shop, half_taken, na
 
 
 def test_a_failed_takeover_can_be_repeated(shop, half_taken):
-    assert "warning" not in shop.run(f"group seek h --yes --to {half_taken}").err
+    assert "not exact" not in shop.run(f"group seek h --yes --to {half_taken}").err
     assert (shop.parked("h"), shop.work("h")) == ([1], [])
 
 
