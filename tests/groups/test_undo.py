@@ -271,7 +271,7 @@ def test_the_work_of_a_group_that_was_created_meanwhile_stays_finished(shop, way
 
 
 @pytest.mark.parametrize("line", ["group seek g --to latest", "group delete g"])
-def test_a_state_is_kept_for_a_day_and_then_the_undo_warns_first(shop, line):
+def test_a_state_is_kept_for_a_day_and_then_the_undo_warns_first(shop, line, caplog):
     shop.stuck()
     back = shop.way_back(line)
     shop.test.advance(DAY - 600)
@@ -281,6 +281,7 @@ def test_a_state_is_kept_for_a_day_and_then_the_undo_warns_first(shop, line):
     assert shop.read(lambda r: (saved_flows.total(r), flow_homes.idle_retries(r))) == (0, 0)
     said = shop.run(back + " --yes" * ("seek" in line)).err
     assert ("warning: this undo is not exact" in said, said.count("not exact")) == (True, 1), said
+    assert "not exact" not in caplog.text, "outside of tests, the client's log goes to the terminal too"
     assert shop.work() == [1, 2, 3]
 
 
