@@ -93,7 +93,7 @@ async def _break_things(scene: Scene, bus: Client, database: sqlite3.Connection)
     with scene.fault("outage", "database", "every write times out", recovers=False):
         database.execute("BEGIN EXCLUSIVE")
         await scene.settle(_OUTAGE_SECONDS)
-        await _require_finding(scene, bus, "with OperationalError")
+        await _require_finding(scene, bus, "newest error: OperationalError")
         database.execute("ROLLBACK")
     await scene.settle(_OUTAGE_SECONDS)
     await bus.create_topic("ballast", partitions=1)
