@@ -14,13 +14,21 @@ from benchmarks.handlers.rows import Payment, Row, working
 
 @asynccontextmanager
 async def application(addresses: Sequence[str], topic: str, row: Row) -> AsyncIterator[Application]:
-    """Connect all members, and create the topics."""
+    """Connect all members, and create the topics. Busy members find their group, as on NATS."""
     async with AsyncExitStack() as stack:
         members = [await stack.enter_async_context(holdfast.connect(addresses)) for _ in range(row.members)]
         await members[0].create_topic(topic, partitions=3)
         if row.exactly_once:
             await members[0].create_topic(f"{topic}-results", partitions=1)
+        if row.busy:
+            await _create_group(members[0], topic, row)
         yield _Application(members, topic, row)
+
+
+async def _create_group(bus: holdfast.Client, topic: str, row: Row) -> None:
+    options = {name: row.options[name] for name in ("ordering", "retry", "dead_letter")}
+    await bus.create_topic(options["dead_letter"], partitions=1, if_not_exists=True)
+    await bus.create_group(topic, holdfast.GroupDefinition(topics=[topic], start="earliest", **options))
 
 
 class _Application:
