@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -16,8 +16,9 @@ def node():
     bridge = SimpleNamespace(closed=False, barrier=AsyncMock(return_value=70), wait_applied=AsyncMock())
     status = SimpleNamespace(leader_id="n2", joining=False, missing_links=())
     level = SimpleNamespace(wait=AsyncMock(), is_served=True, explain_unserved=lambda: "the level is 10")
-    check = Readiness(bridge, lambda: status, level).check
-    return SimpleNamespace(bridge=bridge, status=status, level=level, check=check)
+    read_status = Mock(return_value=status)
+    check = Readiness(bridge, read_status, level).check
+    return SimpleNamespace(bridge=bridge, status=status, read_status=read_status, level=level, check=check)
 
 
 async def test_a_broker_is_ready_once_it_has_applied_all_acknowledged_entries(node):
@@ -59,3 +60,11 @@ async def test_a_broker_below_the_served_level_is_not_ready_and_says_so_once(nod
     assert caplog.messages == ["not ready: the level is 10"]
     node.level.is_served = True
     assert await node.check()
+
+
+async def test_a_ready_broker_reads_its_status_once_and_does_not_wait_for_the_level(node):
+    assert await node.check()
+    node.read_status.reset_mock()
+    assert await node.check()
+    node.read_status.assert_called_once()
+    node.level.wait.assert_not_called()
