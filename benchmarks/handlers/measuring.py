@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import statistics
 import time
@@ -68,6 +69,8 @@ async def measure(application: Application, row: Row, scale: float, servers: Seq
 
     if not row.live:
         await application.fill(payments)
+    # Otherwise the number of imports decides whether the first full collection falls into a short row.
+    gc.collect()
     try:
         async with asyncio.timeout(_PATIENCE_SECONDS), application.handling(see):
             sent_at = await _publish_steadily(application, payments) if row.live else {}
