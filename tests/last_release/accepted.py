@@ -11,8 +11,8 @@ class Accepted(NamedTuple):
     Attributes:
         kind: "addition" is for a test that lists all public names, and so fails on each new one.
             "known fault" is for a test that fails only in some runs, and does so on the last release too.
-        reason: what has changed. For a correction, these are the words of the changelog. For a known fault,
-            they are those of the manual.
+        reason: what has changed. For a correction, these are words of exactly one step under "Before you
+            upgrade" in the changelog. For a known fault, they are those of the manual.
         message: a part of the failure's message, so that the entry hides no other failure.
         last_calls: the tests' functions with which the traceback must end, if the message alone is too wide.
     """
@@ -127,10 +127,12 @@ ACCEPTED |= {
         (f"{_CHANGES}::test_a_seek_moves_every_named_topic_or_the_whole_group", "moves in every --topic"),
         (f"{_BREAKER}[False]", "release 1.1 or earlier"),
         (f"{_BREAKER}[True]", "release 1.1 or earlier"),
-        # This test runs test_deploys.py, which expects a hint about 0.5, and a warning that is now a refusal.
-        ("tests/schemas/test_lowest_pydantic.py::test_the_laws_hold_under_the_lowest_pydantic", "deploys.py"),
     )
 }
+# This test runs test_deploys.py, which expects a warning that is now a refusal, and a hint about 0.5.
+ACCEPTED["tests/schemas/test_lowest_pydantic.py::test_the_laws_hold_under_the_lowest_pydantic"] = Accepted(
+    "correction", "refuse such an object", "deploys.py"
+)
 ACCEPTED["tests/filters/test_replay_filter.py::test_matches_keep_their_offsets_and_errors_are_logged"] = (
     Accepted("correction", "raises it after its last match", "may lack matches")
 )

@@ -7,6 +7,7 @@ from textwrap import dedent
 import pytest
 
 from holdfast.chaos import released
+from holdfast.common import feature_levels
 from tests.last_release import check
 from tests.last_release.accepted import ACCEPTED, Accepted
 from tests.last_release.selection import public_tests
@@ -150,12 +151,36 @@ def test_the_manual_names_each_accepted_fault():
             assert entry.reason in faults
 
 
-def test_the_changelog_names_each_accepted_correction():
-    changelog = (check.ROOT / "CHANGELOG.md").read_text()
-    before = (released.source(released.LAST_RELEASE) / "CHANGELOG.md").read_text()
-    for entry in ACCEPTED.values():
-        if entry.kind == "correction":
-            assert changelog.count(entry.reason) > before.count(entry.reason), entry.reason
+def new_steps(changelog, last_release):
+    """Return the steps under "Before you upgrade" since a release, each with its nested points."""
+    newer, heading, _ = changelog.partition(f"\n## [{last_release}.")
+    assert heading, f"the changelog has no section for release {last_release}"
+    parts = re.findall(r"^### Before you upgrade\n(.*?)(?=^#{2,3} |\Z)", newer, re.MULTILINE | re.DOTALL)
+    return re.findall(r"^- .*(?:\n +.*)*", "".join(parts), re.MULTILINE)
+
+
+def test_only_the_steps_of_the_new_release_count():
+    changelog = dedent("""
+        ## [Unreleased]
+        ### Before you upgrade
+        An introduction.
+        - first
+            - its edit
+        #### Django
+        - second
+        ### Fixed
+        - a fix
+        ## [1.4.0] - 2027-01-04
+        ### Before you upgrade
+        - an old step
+    """)
+    assert new_steps(changelog, "1.4") == ["- first\n    - its edit", "- second"]
+
+
+def test_each_accepted_correction_names_one_step_of_the_changelog():
+    steps = new_steps((check.ROOT / "CHANGELOG.md").read_text(), feature_levels.LAST_RELEASE)
+    reasons = {entry.reason for entry in ACCEPTED.values() if entry.kind == "correction"}
+    assert {reason for reason in reasons if sum(reason in step for step in steps) != 1} == set()
 
 
 @pytest.mark.release
