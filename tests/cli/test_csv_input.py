@@ -59,14 +59,14 @@ def test_any_table_is_read_as_it_was_written_or_refused(
     row = st.lists(CELLS, min_size=width, max_size=width).filter(lambda row: any(map(str.strip, row)))
     rows = [header, *data.draw(st.lists(row, max_size=3))]
     text = written(rows, separator)
-    assert read(text, separator) == rows
     problem, found = "", rows
     try:
+        assert read(text, separator) == rows
         found = read(text)
     except InvalidArgumentError as error:
         problem = str(error)
     assert found == rows
-    assert not problem or "could be separated by" in problem
+    assert not problem or "could be separated by" in problem or (separator == "\t" and "join" in problem)
 
 
 def test_spaces_after_separators() -> None:
@@ -152,15 +152,44 @@ def test_the_refusal_of_plain_quotes_names_the_option_that_reads_them(rows: list
     assert read(text, quoting=False) == rows
 
 
-def test_lines_that_quotes_have_joined_get_one_warning(capsys: pytest.CaptureFixture[str]) -> None:
-    text = "id\ttext\n" + '1\t"It began\n2\tand went on\n3\ta screen of 27"\n' * 2
-    assert len(read(text)) == 3
-    warning = " ".join(capsys.readouterr().err.split())
-    assert (warning.count("--no-quoting"), "input line 2:" in warning) == (1, True)
-    assert len(read(text, quoting=False)) == 7
-    read('id\ttext\n1\t"two\nlines"\n2\t"a\ttab"\n')
-    read('id,code\n1,"if x:\n\tpass"\n')
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ('id\ttext\n1\t"It began\n2\tand went on\n3\ta screen of 27"\n', 2),
+        ('id\tshop\tcents\n1\tnorth\t5\n2\t"\t6\n\n3\t"\t7\n', 3),  # Ditto marks.
+        ('id\ta\tb\n1\tx\t"open\n2\t27"\t\n', 2),
+        ('id\t"text\n1\t27"\n', 1),
+    ],
+)
+def test_rows_that_quotes_would_join_are_refused(text: str, line: int) -> None:
+    with pytest.raises(InvalidArgumentError, match=f"^input line {line}: quotes join .* --no-quoting"):
+        read(text)
+    plain = [each.split("\t") for each in text.splitlines() if each]
+    assert read(text, quoting=False) == plain
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        [["id", "text"], ["1", "two\nlines"], ["2", "a\ttab"]],
+        [["id", "level", "trace"], ["1", "error", "Failed\n\tat a\n\tat b"]],
+        [["trace", "id"], ["Failed\n\tat a", "1"]],
+        [["net\nprice", "id"], ["2", "1"]],
+        [["text"], ["two\nlines"]],
+    ],
+)
+def test_a_quoted_cell_of_tsv_may_have_lines_and_tabs(
+    rows: list[list[str]], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert read(written(rows, "\t"), "\t") == rows
     assert capsys.readouterr().err == ""
+
+
+def test_a_cell_that_looks_like_rows_of_tsv_is_read_from_a_file_with_commas() -> None:
+    rows = [["id", "code"], ["1", "if x:\n\tpass"]]
+    with pytest.raises(InvalidArgumentError, match="save the file with commas"):
+        read(written(rows, "\t"))
+    assert read(written(rows, ",")) == rows
 
 
 @pytest.mark.parametrize(
