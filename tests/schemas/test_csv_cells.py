@@ -1,5 +1,6 @@
 """CSV cells take the types of a schema, but only where it refuses their text."""
 
+import io
 from decimal import Decimal
 from typing import Literal
 
@@ -7,7 +8,12 @@ import msgspec
 import pytest
 
 from holdfast.cli.input.csv_cells import CellTypes, warn_of_letter_case
+from holdfast.cli.input.events import Fields
+from holdfast.cli.input.format_names import InputFormat
+from holdfast.cli.input.formats import Reading, from_stream
+from holdfast.errors import InvalidArgumentError
 from holdfast.schemas.python_types import document_of
+from holdfast.schemas.scalars import decimal_schema
 
 
 def convert(kind, text, separator=",", mark=None):
@@ -21,9 +27,10 @@ def convert(kind, text, separator=",", mark=None):
         (str, {"007": '"007"', "": '""', " true": '" true"'}),
         (int | str | None, {"7": '"7"', "": '""'}),
         (int, {" 007 ": "7", "900.0": "900", "9007199254740993": "9007199254740993", "": "", "1.5": '"1.5"'}),
-        (int, {"1.000": '"1.000"', "1,000": '"1,000"', "1_0": '"1_0"', "1.23457E+15": '"1.23457E+15"'}),
+        (int, {"1_0": '"1_0"', "1.23457E+15": '"1.23457E+15"'}),
         (int | None, {"": "null", "NULL": "null", "-3": "-3", "x": '"x"'}),
-        (float, {"12,50": "12.50", "1.250": "1.250", "1,250": '"1,250"', "nan": '"nan"', "1e-3": "0.001"}),
+        (float, {"12,50": "12.50", "1.250": "1.250", "nan": '"nan"', "1e-3": "0.001"}),
+        (int | float, {"1.250": "1.250"}),
         (bool, {"TRUE": "true", "0": "false", "maybe": '"maybe"'}),
         (Literal[1, 2], {"2": "2", "3": '"3"'}),
         (list[int], {"[1, 2]": "[1,2]", "[": '"["', '["a"]': '["a"]'}),
@@ -33,10 +40,30 @@ def test_a_cell_takes_the_type_of_its_field(kind, cells):
     assert {text: convert(kind, text) for text in cells} == cells
 
 
-def test_an_ambiguous_number_needs_the_decimal_mark(capsys):
-    assert convert(float, "1.250", ";") == '"1.250"'
-    assert "--decimal-mark" in capsys.readouterr().err
-    assert [convert(float, text, ";", ",") for text in ("1,250", "1.250")] == ["1.250", '"1.250"']
+@pytest.mark.parametrize("kind", [int, float, Decimal, Decimal | None])
+@pytest.mark.parametrize(
+    ("text", "separator", "mark"),
+    [("1.000", ";", None), ("-1.000", "\t", None), ("1,000", ",", None), ("1.000", ",", ",")],
+)
+def test_an_ambiguous_number_needs_the_decimal_mark(kind, text, separator, mark):
+    with pytest.raises(InvalidArgumentError, match=f"^{text} in column 'a' .* --decimal-mark [{text[-4]}]$"):
+        convert(kind, text, separator, mark)
+    assert abs(Decimal(convert(kind, text, separator, text[-4]).strip('"'))) == 1
+    assert convert(str, text, separator, mark) == f'"{text}"'
+
+
+def test_a_point_in_an_integer_is_ambiguous_even_between_commas():
+    with pytest.raises(InvalidArgumentError, match="ambiguous"):
+        convert(int, "1.000")
+
+
+def test_the_refusal_of_an_ambiguous_decimal_names_its_line():
+    schema = {"properties": {"price": {"$ref": "#/$defs/Money"}}, "$defs": {"Money": decimal_schema({})}}
+    file = io.BytesIO(b"id;price\n1;0.125\n2;1.250\n")
+    events = from_stream(file, InputFormat.CSV, Fields(), "input", how=Reading(schema=lambda: schema))
+    assert next(events).value == b'{"id":"1","price":"0.125"}'
+    with pytest.raises(InvalidArgumentError, match=r"^input line 3: 1\.250 in column 'price'"):
+        next(events)
 
 
 @pytest.mark.parametrize("tags", [("paid", "sent"), (1, 2)])
@@ -47,6 +74,8 @@ def test_each_row_takes_the_types_of_its_member_of_a_union(tags):
     for tag, cents, expected in ((tags[0], "9", paid(7, 9)), (tags[1], "", sent("007"))):
         value = cells.encode({"type": str(tag), "id": "007", "cents": cents})
         assert msgspec.json.decode(value, type=paid | sent) == expected
+    value = cells.encode({"type": str(tags[1]), "id": "1.250"})
+    assert msgspec.json.decode(value, type=paid | sent) == sent("1.250")
 
 
 def test_a_column_in_another_letter_case_gets_a_warning(capsys):
@@ -60,9 +89,3 @@ def test_a_decimal_takes_a_comma_and_stays_text_with_all_its_digits(capsys):
     assert {text: convert(Decimal | None, text, ";") for text in cells} == cells
     assert convert(Decimal, "1,250", ";", ",") == convert(Decimal, "1.250") == '"1.250"'
     assert not capsys.readouterr().err
-
-
-@pytest.mark.parametrize("mark", [None, ","])
-def test_a_decimal_that_may_have_a_thousands_separator_gets_a_warning(capsys, mark):
-    convert(Decimal | None, "1.250", ";", mark)
-    assert "1.250 is ambiguous" in capsys.readouterr().err
