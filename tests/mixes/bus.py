@@ -102,7 +102,10 @@ class WatchedBus(TestBus):
         revoke = RunnerCore.revoke
 
         def noted(core, topic, partition, *args, **named):
-            self._history.handovers.append((self.clock.time(), topic, partition, core._is_replay))
+            for name, running in self._running.items():
+                if any(runner._core is core for runner in running.runners):
+                    place = name, topic, partition, core._is_replay
+                    self._history.handovers.append((self.clock.time(), *place))
             return revoke(core, topic, partition, *args, **named)
 
         return patch.object(RunnerCore, "revoke", noted)

@@ -113,7 +113,7 @@ class History:
         events: the time and name of each action, crash and partition hook.
         unused: the drawn names that had no effect: actions without an object, and limits that never bound.
         deaf_kind: the kind of records whose calls ignore their cancellation at present.
-        handovers: each request to give up a partition, as (time, topic, partition, whether of the replay).
+        handovers: each request to give up a partition, as (time, worker, topic, partition, is replayed).
         fast_deliveries: how many deliveries took the fast path.
         collections: how often a worker has let its acks wait in a backlog.
         loads: counts the steps of loads, and the actions that fall into them.
@@ -126,7 +126,7 @@ class History:
     limits: list[tuple[float, str, float]] = field(default_factory=list)
     events: list[tuple[float, str]] = field(default_factory=list)
     stops: list[Stop] = field(default_factory=list)
-    handovers: list[tuple[float, str, int, bool]] = field(default_factory=list)
+    handovers: list[tuple[float, str, str, int, bool]] = field(default_factory=list)
     unused: set[str] = field(default_factory=set)
     violations: list[str] = field(default_factory=list)
     is_cured: bool = False
