@@ -19,7 +19,7 @@ async def bridge(source: holdfast.Client, target: holdfast.Client, topic: str, n
     await target.create_topic(topic, compact_after=compact_after, if_not_exists=True)
 
     # The source delivers a record again unless the handler has returned, and the target drops the repeat.
-    @source.subscriber(topic, group=name, ordering="key", concurrency=100)
+    @source.subscriber(topic, group=name, start="earliest", ordering="key", concurrency=100)
     async def copy(record: holdfast.Record) -> None:
         await target.publish(
             topic,

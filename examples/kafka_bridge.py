@@ -83,7 +83,7 @@ def to_kafka(bus: holdfast.SyncClient, source: str, target: str) -> None:
     producer = Producer(KAFKA | {"enable.idempotence": True, "partitioner": "murmur2_random"})
     compacted = bus.topic(source).compact_after is not None
 
-    @bus.subscriber(source, group=f"to-kafka.{source}.{target}", batch=500)
+    @bus.subscriber(source, group=f"to-kafka.{source}.{target}", start="earliest", batch=500)
     def forward(records: list[holdfast.Record]) -> None:
         reports = []
         for record in records:

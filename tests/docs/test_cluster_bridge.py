@@ -49,6 +49,8 @@ def test_no_record_is_lost_doubled_or_reordered(broker, tmp_path, monkeypatch):
         publish(range(200))
         with bridge_that_is_killed():
             eventually_sync(lambda: target.topics() and by_key(target))
+        # Without a start, the brokers refuse the group if others have long been reading the topic.
+        assert source.group("bridge.shop.finance.orders").definition.start == "earliest"
         # This is the worst outcome of a crash: none of the acknowledgements was stored.
         source.seek_group("bridge.shop.finance.orders", None, "earliest")
         publish(range(200, 220))

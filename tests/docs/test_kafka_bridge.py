@@ -92,6 +92,8 @@ def test_messages_go_there_and_back_through_a_killed_bridge(kafka, broker, envir
         # The sort is stable, so this also compares the order within each key.
         assert sorted(got, key=lambda row: row[0]) == sorted(sent, key=lambda row: row[0])
         assert len(list(bus.replay("copy"))) == COUNT
+        # Without a start, the brokers refuse the group if others have long been reading the topic.
+        assert bus.group(f"to-kafka.copy.{target}").definition.start == "earliest"
 
 
 @pytest.mark.release
