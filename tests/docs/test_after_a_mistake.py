@@ -354,6 +354,11 @@ async def test_a_deleted_topic(shop):
     )
     backup, changes, start_broker, save, create, cut, load, withdraw, describe, seek = blocks
     restore, serve = start_broker.splitlines()
+    # A redriven copy takes an offset, so the recipe's offsets are wrong if the export leaves it out.
+    orders = {int(it.key): it.partition async for it in shop.bus.replay(shop.topic)}
+    await shop.work(bug=reject(max(n for n in orders if orders[n] != orders[PARKED])))
+    assert (await shop.bus.redrive_dead_letters(shop.dead)).redriven == 1
+    await shop.work()
     settings = await shop.bus.change_topic(shop.topic, retention_ms=10**9, idempotency_ttl_ms=60_000)
     await shop.bus.set_schema(shop.topic, {"type": "object"})
     target = f"{shop.name}.routed"
@@ -390,7 +395,7 @@ async def test_a_deleted_topic(shop):
     records = [it async for it in shop.bus.replay(shop.topic)]
     (parked,) = (it for it in records if int(it.key) == PARKED)
     behind = [
-        int(it.key) for it in records if it.partition == parked.partition and PARKED < int(it.key) <= 30
+        int(it.key) for it in records if it.partition == parked.partition and PARKED < int(it.key) <= 40
     ]
     await shop.check(twice=behind)
     shop.parks = True
