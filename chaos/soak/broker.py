@@ -1,4 +1,4 @@
-"""Runs the ``holdfast`` command for a broker of the soak: it tells its heap, and can have a planted leak."""
+"""Runs the ``holdfast`` command for the soak. A broker tells its heap, and can have a planted leak."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from holdfast import cli
 from holdfast.chaos.soak import heap
 from holdfast.cluster.raft import core
 from holdfast.cluster.raft.journal import StoreJournal
+from holdfast.cluster.state import saved_ops
 from holdfast.cluster.state.machine import Applied, StateMachine
 from holdfast.storage.port import Writer
 
@@ -19,6 +20,8 @@ from holdfast.storage.port import Writer
 LEAK_VARIABLE = "HOLDFAST_CHAOS_LEAK"
 #: The usual cache of 32 MiB fills between two backups and then empties, which would hide a smaller leak.
 _LOG_CACHE_BYTES = 1 << 20
+#: Each deleted group leaves rows for its undo. They usually stay for a day, and must go within the run.
+_UNDO_US = 5_000_000
 #: The leak keeps this share of each entry's bytes in one piece, and one small object for so many bytes.
 _LEAKED_SHARE = 0.25
 _BYTES_PER_LEAKED_OBJECT = 500
@@ -27,6 +30,11 @@ _BYTES_PER_LEAKED_OBJECT = 500
 def _small_log_cache() -> AbstractContextManager[object]:
     """Shrink the cache of the newest log entries, which has no setting."""
     return patch.object(core, "StoreJournal", lambda store, _limit: StoreJournal(store, _LOG_CACHE_BYTES))
+
+
+def _short_undos() -> AbstractContextManager[object]:
+    """Let saved states expire soon. This changes a rule, so every process that applies the log needs it."""
+    return patch.object(saved_ops, "KEEP_US", _UNDO_US)
 
 
 def _planted_leak() -> AbstractContextManager[object]:
@@ -43,10 +51,12 @@ def _planted_leak() -> AbstractContextManager[object]:
 
 
 def main() -> None:
-    """Answer questions about the heap in a thread, and run the command."""
-    listener = socket.create_server(("127.0.0.1", int(os.environ[heap.PORT_VARIABLE])))
-    threading.Thread(target=heap.answer, args=(listener,), name="heap", daemon=True).start()
-    with _small_log_cache(), _planted_leak() if LEAK_VARIABLE in os.environ else nullcontext():
+    """Run the command. If it has a port for that, a thread answers questions about the heap."""
+    if port := os.environ.get(heap.PORT_VARIABLE):
+        listener = socket.create_server(("127.0.0.1", int(port)))
+        threading.Thread(target=heap.answer, args=(listener,), name="heap", daemon=True).start()
+    leak = _planted_leak() if LEAK_VARIABLE in os.environ else nullcontext()
+    with _small_log_cache(), _short_undos(), leak:
         cli.main()
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import holdfast
 from holdfast.chaos.drills.routing import read_all
 from holdfast.chaos.processes import LocalCluster
+from holdfast.chaos.soak import broker
 from holdfast.chaos.soak.activity import PATIENCE_S, Activity, WrongResultError, connect, require_same
 
 
@@ -78,7 +79,7 @@ class Backups(Activity):
 
 async def _holdfast(*arguments: str | Path) -> None:
     """Run a command in its own process, so that its buffers do not count as the clients' memory."""
-    command = [sys.executable, "-m", "holdfast.cli", *arguments]
+    command = [sys.executable, "-m", broker.__name__, *arguments]
     ended = await asyncio.to_thread(subprocess.run, command, capture_output=True, timeout=PATIENCE_S)
     if ended.returncode:
         raise WrongResultError(f"holdfast {arguments[0]} failed: {ended.stderr.decode()}")
