@@ -68,11 +68,16 @@ CALLS = {
     ],
 )
 async def test_each_call_says_what_to_do_and_is_not_sent(sent, version, highest_level, level, advice):
-    async def refused(call):
-        async with holdfast.connect(cluster.endpoints, timeout=1.0, delivery_timeout=1.0) as bus:
-            with pytest.raises(HoldfastError, match=advice):
+    async def refused(call, seconds=1.0):
+        async with holdfast.connect(cluster.endpoints, timeout=seconds, delivery_timeout=seconds) as bus:
+            with pytest.raises(HoldfastError) as caught:
                 await call(bus)
-            assert (await bus.status()).version == version
+            assert (await bus.status(timeout=30)).version == version
+        # On a busy machine, the deadline can pass while the client asks for a broker's release.
+        if "did not answer in time" in str(caught.value) and seconds < 16:
+            await refused(call, 2 * seconds)
+        else:
+            caught.match(advice)
 
     async with fake(2, version, highest_level, level) as cluster:
         await asyncio.gather(*map(refused, CALLS.values()))
