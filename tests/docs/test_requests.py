@@ -37,6 +37,8 @@ async def test_the_wallet_replies_rejects_and_debits_a_repeat_once(tmp_path, cap
         assert (await run_block(call, **names))["balance"].cents == 30
         await run_block(blocks(PAGE, "Reject a request")[0], **names)
         assert capsys.readouterr().out == "not enough money\n"
+        with pytest.raises(holdfast.errors.RequestRejectedError, match="positive"):
+            await bus.request("wallet.debit", names["Debit"](-70), key="ada")
         for _ in range(2):
             repeated = await run_block(blocks(PAGE, "Repeat a request after a timeout")[0], **names)
             assert repeated["balance"].cents == 10

@@ -130,6 +130,22 @@ async def test_a_handler_cannot_commit_its_effect_ahead_of_the_reply(test):
     assert "commits with its reply" in str(test.dead_letters("dead")[0].errors)
 
 
+async def test_the_next_call_sees_whether_a_request_has_committed(test):
+    transactions, seen = [], []
+
+    async def book(text: str, tx: holdfast.Transaction, context: holdfast.Context) -> str:
+        seen.extend(it.committed for it in transactions[-1:])
+        transactions.append(tx)
+        if text == "fails once" and context.attempt == 1:
+            raise ValueError
+        return text
+
+    serve(test, book, semantics="exactly_once")
+    for text in ("first", "fails once", "last"):
+        await test.request("t", text, timeout=60)
+    assert seen == [True, False, True]
+
+
 @pytest.mark.parametrize("result", [object(), bytes(2 << 20)], ids=["no value", "too large"])
 async def test_work_whose_result_cannot_be_sent_is_not_reported_as_rejected(test, result):
     async def work(_: str) -> object:
