@@ -16,7 +16,7 @@ from holdfast.client.client import Client
 from holdfast.errors import HoldfastError, UnknownGroupError
 from holdfast.operations.repartition.move import move
 from holdfast.operations.repartition.start import start
-from holdfast.storage import cursors, flow_keys, topics
+from holdfast.storage import cursors, flow_keys, saved_flows, topics
 from holdfast.storage.port import Reader, Table
 
 #: This is longer than a seek's former state is kept.
@@ -383,7 +383,15 @@ class _DropSaved(Operation):
     async def prepare(self, bus: Client) -> None:
         with _clocks_ahead(self.cluster):
             await super().prepare(bus)
+            # The states of earlier operations expire now. Their entries must not pass for this operation's,
+            # or the blow could come before the rewind.
+            while self._has_saved_rows():
+                await asyncio.sleep(0.5)
             await bus.seek_group(self.name, to="latest")
+
+    def _has_saved_rows(self) -> bool:
+        with self._stored_topic() as (reader, _):
+            return saved_flows.has_trash(reader) or bool(saved_flows.oldest_and_newest(reader))
 
     async def act(self, bus: Client) -> None:
         await bus.rewind_clock()

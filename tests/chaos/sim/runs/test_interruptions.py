@@ -21,3 +21,13 @@ def test_an_operation_is_interrupted_between_two_entries_without_harm(name, blow
         run.front.close()
     assert run.violations == []
     assert name in {*run.split, *SINGLE}
+
+
+def test_the_expiry_of_earlier_states_does_not_draw_the_blow_before_the_rewind():
+    run = Interruptions(Plan(97000009, 3, 7, 0, (), scenario="interruptions"), NONE)
+    try:
+        run.execute()
+    finally:
+        run.front.close()
+    assert run.violations == []
+    assert "drop-saved" in run.split
