@@ -407,6 +407,8 @@ class Operator:
         items = await self._letters()
         for item in items:
             item.is_moved = True
+            # The forced redrive of a replay's dead letter is a live record, even if it precedes the start.
+            item.is_wanted |= item.kind == "early"
         await self._client.redrive_dead_letters(DEAD, force=True)
         return bool(items)
 
