@@ -110,7 +110,7 @@ class _KeyQueue:
         self.offsets: list[int] = []
         self.head = 0
         self.reign = -1
-        self.last = -1
+        self.last: Handed | None = None
 
 
 class _KeyOrder:
@@ -118,7 +118,7 @@ class _KeyOrder:
 
     A failing record holds up its key and nothing else: what comes after it in
     its key would be handled in the wrong order. Within one leader's reign a key
-    never goes back, either: after a redelivery it goes on from there.
+    never goes back, either, unless a lost member took its collected acks along.
     """
 
     def __init__(self, view: View, flow: Flow, findings: Findings) -> None:
@@ -171,13 +171,23 @@ class _KeyOrder:
             )
             self._settled.add(first)  # told once
         reign = self._flow.group.session(handed).reign
-        if queue.reign == reign and handed.offset < queue.last:
+        last = queue.last if queue.reign == reign else None
+        if last and handed.offset < last.offset and not self._has_lost_ack(last, handed):
             self._findings.add(
                 "key-order",
-                f"{what} at {handed.came:.3f}, after offset {queue.last} under one leader",
+                f"{what} at {handed.came:.3f}, after offset {last.offset} under one leader",
                 handed.at,
             )
-        queue.reign, queue.last = reign, handed.offset
+        queue.reign, queue.last = reign, handed
+
+    def _has_lost_ack(self, last: Handed, again: Handed) -> bool:
+        """Tell whether the session that began a key's last record broke off before this one's ack counted."""
+        session = self._flow.group.session(last)
+        if session.orderly or again.came < session.lost:
+            return False
+        acks = [told for told in self._flow.stories[again.offset].told if told.at < again.came]
+        is_collected = any(told.session == last.session and told.outcome == "ack" for told in acks)
+        return is_collected and all(told.confirmed is None for told in acks if told.outcome == "ack")
 
 
 def possibly_settled(flow: Flow, story: Timeline) -> float | None:

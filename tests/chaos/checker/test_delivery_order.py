@@ -33,6 +33,14 @@ from .delivery_kit import (
 KEY, PART, NONE = group("key"), group("partition"), group("none")
 A, B = joined("a1"), joined("b1")
 
+
+def repeats_a_key(*, orderly: bool = False, lost: bool = True) -> list[Event]:
+    """Let a member begin two records of a key and end, and let another member repeat both."""
+    first = [A, B, handed(0, 2), told(0, 3, lost=lost), handed(1, 3), over("a1", 3.5, orderly=orderly)]
+    again = [handed(0, 6, "b1"), told(0, 7, session="b1"), handed(1, 8, "b1"), told(1, 9, session="b1")]
+    return [KEY, *log("ab", "xx"), *first, *again]
+
+
 BROKEN: dict[str, Broken] = {
     "what failed is passed before that is confirmed": (
         "partition-order",
@@ -145,6 +153,12 @@ BROKEN: dict[str, Broken] = {
             *(handed(0, 6, "b1"), told(0, 7, session="b1")),
         ],
     ),
+    "a key goes back after an orderly stop": ("key-order", "under one leader", repeats_a_key(orderly=True)),
+    "a key goes back behind a confirmed ack": (
+        "key-order handed-after-settled",
+        "under one leader",
+        repeats_a_key(lost=False),
+    ),
     "after a change of leader the second comes before the first": (
         "key-order order-ends-old",
         "after offset 1 under one leader",
@@ -219,6 +233,7 @@ BROKEN: dict[str, Broken] = {
 }
 
 ALLOWED: dict[str, list[Event]] = {
+    "a crash loses a collected ack, so the key goes back": repeats_a_key(),
     "an ack is confirmed while the answer to a long poll is on its way": [
         *(PART, *log("a"), A, B, handed(0, 2, asked=1), told(0, 4)),
         handed(0, 6.1, "b1", asked=3, answered=4.005),
