@@ -1,5 +1,5 @@
 # A broker and the command line in one image, with all extras.
-FROM python:3.11-slim-bookworm AS build
+FROM python:3.14-slim-bookworm AS build
 WORKDIR /src
 COPY pyproject.toml constraints.txt scripts/requirements.py ./
 # Dependencies first and alone: the layer lasts until they change. Only wheels and pure Python: no compiler is needed.
@@ -15,7 +15,7 @@ COPY chaos chaos
 COPY holdfast holdfast
 RUN /opt/holdfast/bin/pip install -q --no-cache-dir --no-deps --no-build-isolation .
 
-FROM python:3.11-slim-bookworm
+FROM python:3.14-slim-bookworm
 RUN groupadd --gid 7450 holdfast \
  && useradd --uid 7450 --gid holdfast --no-create-home --home-dir /data --shell /usr/sbin/nologin holdfast \
  && install -d -o holdfast -g holdfast /data /certificates

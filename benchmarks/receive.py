@@ -82,7 +82,7 @@ class Side(Protocol):
     async def fill(self, topic: str, values: Sequence[bytes], *, is_ordered: bool) -> None:
         """Create a topic with a backlog, and its group."""
 
-    def calls(self, topic: str, records: int) -> AsyncGenerator[list[bytes], None]:
+    def calls(self, topic: str, records: int) -> AsyncGenerator[list[bytes]]:
         """Yield the values of each call. All of them are acknowledged once the generator is closed."""
 
     async def entries(self) -> int:
@@ -104,7 +104,7 @@ class HoldfastSide:
         definition = holdfast.GroupDefinition(topics=[topic], ordering="key" if is_ordered else "none")
         await self._bus.put_group(topic, definition)
 
-    async def calls(self, topic: str, records: int) -> AsyncGenerator[list[bytes], None]:
+    async def calls(self, topic: str, records: int) -> AsyncGenerator[list[bytes]]:
         tokens: list[str] = []
         try:
             while True:

@@ -60,7 +60,7 @@ def _reserve(ports: range) -> bool:
             return False
         try:
             fcntl.lockf(_lock_file(), fcntl.LOCK_EX | fcntl.LOCK_NB, len(ports), ports.start)
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             return False
         _reserved.extend(ports)
         while len(_reserved) > _MAX_RESERVED:

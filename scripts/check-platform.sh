@@ -13,7 +13,7 @@ left_out=$(for name in "$@"; do echo "--exclude-dir=$name"; done)
 files=$(grep -RlE "^ *(import|from) ($modules)\b" --include='*.py' $left_out "$folder")
 
 status=0
-found=$($mypy --config-file= --python-version 3.11 --check-untyped-defs \
+found=$($mypy --config-file= --python-version 3.14 --check-untyped-defs \
   --follow-imports=skip --no-site-packages --ignore-missing-imports $files) || status=$?
 if [ "$status" -gt 1 ]; then
   echo "$found"

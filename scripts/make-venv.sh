@@ -7,15 +7,15 @@ venv=$2
 packages=$3
 say() { printf '%s\n' "$*" >&2; }
 step() { "$(dirname "$0")/step.sh" "$@"; }
-new_enough() { command -v "$1" >/dev/null 2>&1 && "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
+new_enough() { command -v "$1" >/dev/null 2>&1 && "$1" -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null; }
 
 python=
-for candidate in "$wanted" python3.13 python3.12 python3.11 python3.14 python3.15; do
+for candidate in "$wanted" python3.14 python3.15; do
   if new_enough "$candidate"; then python=$candidate; break; fi
 done
 if [ -z "$python" ]; then
-  say "Holdfast needs Python 3.11 or newer; '$wanted' is not."
-  say "Install one (Debian, Ubuntu: apt install python3 python3-venv) or name it: make PYTHON=/path/to/python3.11"
+  say "Holdfast needs Python 3.14 or newer; '$wanted' is not."
+  say "Install one (for example: uv python install 3.14) or name it: make PYTHON=/path/to/python3.14"
   exit 1
 fi
 
@@ -71,5 +71,3 @@ if [ "$packages" = runtime ]; then
   exit
 fi
 install "installing Holdfast and the tools for development (600 MB)" setuptools --editable '.[dev]'
-# The old compiler asks for an old protobuf, but does not need it. With --no-deps, the tests run on a new one.
-install "installing the protobuf compiler" --no-deps grpcio-tools

@@ -25,7 +25,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        python: ["3.14", "3.15"]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -41,6 +41,6 @@ jobs:
         run: sudo apt-get -q update && sudo scripts/postgres.sh && sudo scripts/chromium.sh
       - run: .ci/run python${{ matrix.python }}
       - name: Run the long tests, of which CI has only samples, and search with new seeds
-        if: matrix.python == '3.11' && (github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch')
+        if: matrix.python == '3.14' && (github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch')
         # The release check refuses to skip the tests that mount disks, which need root.
         run: sudo --preserve-env env "PATH=$PATH" make -k release-check sim SEEDS=1000

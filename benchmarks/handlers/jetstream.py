@@ -68,7 +68,7 @@ class Stream:
                 if replicas and replicas.leader == _FIRST_SERVER:
                     return True
                 await self._connection.request(f"$JS.API.{kind}.LEADER.STEPDOWN.{name}", request, timeout=1)
-            except (TimeoutError, NoRespondersError, ServiceUnavailableError):
+            except TimeoutError, NoRespondersError, ServiceUnavailableError:
                 pass  # These errors mean that an election is under way.
             return False
 

@@ -49,7 +49,7 @@ class NatsSide:
         if self._connection.is_connected:
             await self._connection.close()
 
-    async def calls(self, topic: str, records: int) -> AsyncGenerator[list[bytes], None]:
+    async def calls(self, topic: str, records: int) -> AsyncGenerator[list[bytes]]:
         """Yield the values of each fetch, once the server has confirmed their acks."""
         pull = await self._streams.pull_subscribe_bind(topic, topic)
         while True:

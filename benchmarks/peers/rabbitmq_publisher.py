@@ -90,7 +90,7 @@ class Publisher:
                 ids = range(self._id + 1, self._id + 1 + len(some))
                 self._id += len(some)
                 self._pending.update(dict.fromkeys(ids))
-                heads = map(_HEAD.pack, ids, map(len, some))
+                heads = map(_HEAD.pack, ids, map(len, some), strict=False)
                 data = b"".join(chain.from_iterable(zip(heads, some, strict=True)))
                 await self.connection.send_frame(_Entries(self._number, len(some), data))
         await self._at_most(0)

@@ -222,7 +222,7 @@ class QuorumClient(system.Client):
                 async with asyncio.timeout(_PATIENCE_SECONDS):
                     await confirms.publish(topic, payload)
                 return
-            except (AMQPError, TimeoutError):
+            except AMQPError, TimeoutError:
                 await self._reconnect(confirms)
 
     async def _reconnect(self, broken: _Confirms) -> None:

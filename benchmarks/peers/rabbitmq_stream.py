@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Coroutine, Sequence
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from rstream import OffsetNotFound, OffsetType, ServerError
 from rstream import connection as rstream_connection
@@ -30,7 +30,6 @@ _ANSWER_SECONDS = 1.0
 _PATIENCE_SECONDS = 2.0
 _RETRY_SECONDS = 0.01
 
-T = TypeVar("T")
 
 # It would warn of each question for a leader that found none; who asks sees that by itself.
 logging.getLogger("rstream").setLevel(logging.ERROR)
@@ -188,7 +187,7 @@ class StreamClient(system.Client):
         self._connections[host, port] = made
         return made
 
-    async def _answer(self, connection: Connection, question: Coroutine[Any, Any, T]) -> T:
+    async def _answer[T](self, connection: Connection, question: Coroutine[Any, Any, T]) -> T:
         """What a node answers. Raises ConnectionError if the connection breaks first; rstream would wait."""
         asking = asyncio.create_task(question)
         waiting: set[asyncio.Future[Any]] = {asking, self._ends[connection]}

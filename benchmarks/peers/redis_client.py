@@ -6,7 +6,7 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 import redis
 import redis.asyncio
@@ -27,8 +27,6 @@ _READ = 5_000
 _FIELD = b"d"
 #: A reader in a thread looks up this often, so that it does not outlive its client.
 _BLOCK_MS = 500
-
-_T = TypeVar("_T")
 
 
 class Client(system.Client):
@@ -150,7 +148,7 @@ class Client(system.Client):
             last = entries[-1][0]
             yield [fields[1] for _, fields in entries]
 
-    async def _run(self, call: Callable[..., _T], *arguments: Any) -> _T:
+    async def _run[T](self, call: Callable[..., T], *arguments: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, call, *arguments)
 
 

@@ -6,7 +6,7 @@ import math
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
-from typing import TypeVar, cast
+from typing import cast
 
 from holdfast.chaos.checker.delivery_events import DeadLetter, GroupDefined, Redriven, Spot, Transacted
 from holdfast.chaos.checker.history import (
@@ -27,8 +27,6 @@ from holdfast.chaos.checker.history import (
     TopicChange,
 )
 from holdfast.chaos.checker.transacted import Transaction, merge
-
-_E = TypeVar("_E", bound=Event)
 
 PartitionId = tuple[str, int]  # topic, partition
 GroupEvent = Assigned | Delivered | Acked | Committed
@@ -180,9 +178,9 @@ class View:
             for place, held in self.replicas.items()
         }
 
-    def of(self, kind: type[_E]) -> list[_E]:
+    def of[E: Event](self, kind: type[E]) -> list[E]:
         """The events of delivery of one kind, in the order noted."""
-        return cast("list[_E]", self._others.get(kind, []))
+        return cast("list[E]", self._others.get(kind, []))
 
     def log(self, place: PartitionId) -> Log:
         """The log of a partition; one that knows nothing where no replica was shown."""

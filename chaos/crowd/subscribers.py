@@ -33,7 +33,7 @@ class Subscribers:
         stack.push_async_callback(self._end)
         clients = [bus for bus in buses for _ in range(plan.subscriptions)]
         groups = [f"{plan.name}-{number * plan.groups // len(clients)}" for number in range(len(clients))]
-        await asyncio.gather(*map(self._join, clients, groups))
+        await asyncio.gather(*map(self._join, clients, groups, strict=False))
 
     async def watch(self, seconds: float) -> None:
         """Note the longest silence of any stream, in either direction, and who is connected in the end."""

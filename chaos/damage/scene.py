@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from holdfast import Client, GroupDefinition
 from holdfast.chaos.damage.writes import LOCAL, NotingMachine, Writes
@@ -33,7 +33,6 @@ from holdfast.storage.identity import open_store
 from holdfast.storage.port import Store, Table
 from holdfast.storage.write_ahead import AHEAD_CHANGES
 
-_T = TypeVar("_T")
 _OPTIONS = ClientOptions(trace_context=False, delivery_timeout=3.0, timeout=3.0, connect_timeout=3.0)
 
 #: The ways in which n2 goes down: killed after a write-ahead record, killed after a commit, or stopped.
@@ -141,14 +140,14 @@ class Scene:
             if value not in self.acknowledged:
                 self.acknowledged.append(value)
 
-    def _run(self, work: Callable[[Client], Awaitable[_T]], *endpoints: str) -> _T:
+    def _run[T](self, work: Callable[[Client], Awaitable[T]], *endpoints: str) -> T:
         process = self._front.process("client")
 
-        async def main() -> _T:
+        async def main() -> T:
             async with process.client(_OPTIONS, endpoints=endpoints) as bus:
                 return await work(bus)
 
-        task: asyncio.Task[_T] = process.loop.create_task(main())
+        task: asyncio.Task[T] = process.loop.create_task(main())
         if not self._sim.run_until(task.done, 60.0):
             raise DeadlineExceededError("a client's call does not return")
         return task.result()

@@ -60,7 +60,7 @@ class Publisher:
             try:
                 async with asyncio.timeout(timeout):
                     await self._bus.flush()
-            except (TimeoutError, HoldfastError):
+            except TimeoutError, HoldfastError:
                 return
 
     async def abandon(self) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import json
 import time
-from typing import TypeVar
 
 import msgspec
 
@@ -13,7 +12,6 @@ from holdfast.chaos.kubernetes import clients, questions
 from holdfast.chaos.kubernetes.clients import Pauses, Verdict
 from holdfast.chaos.kubernetes.kubectl import Kubectl, StepError
 
-_Answer = TypeVar("_Answer", Pauses, Verdict)
 #: A question is repeated for this long. It outlasts one `kubectl exec` that hangs.
 _ASK_SECONDS = 900.0
 _RETRY_SECONDS = 2.0
@@ -34,7 +32,7 @@ class LoadPod:
         """End the load, and check every record."""
         return self._ask(questions.VERDICT, Verdict)
 
-    def _ask(self, name: str, kind: type[_Answer]) -> _Answer:
+    def _ask[Answer: (Pauses, Verdict)](self, name: str, kind: type[Answer]) -> Answer:
         deadline = time.monotonic() + _ASK_SECONDS
         while True:
             try:

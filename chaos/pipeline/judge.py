@@ -5,13 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import holdfast
 from holdfast.chaos.demo.flights import Departure
 from holdfast.chaos.pipeline import rows
-
-_Item = TypeVar("_Item")
 
 
 @dataclass
@@ -139,7 +136,7 @@ def _in_order(found: Findings, topic: str, last: dict[bytes, int], key: bytes, r
     last[key] = row
 
 
-def _compare(found: Findings, topic: str, wanted: Counter[_Item], seen: Counter[_Item]) -> None:
+def _compare[Item](found: Findings, topic: str, wanted: Counter[Item], seen: Counter[Item]) -> None:
     lost = wanted - seen
     more = seen - wanted
     found.lost += lost.total()

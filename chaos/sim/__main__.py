@@ -191,7 +191,7 @@ def _commit() -> str:
             text=True,
             check=True,
         )
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "an unknown commit"
     return f"commit {found.stdout.strip()}"
 

@@ -63,7 +63,7 @@ def sample(cluster: LocalCluster, node_id: str) -> NodeSample | None:
         disk, free_pages, definitions_bytes, rows = read_tables(environment_of(broker))
         series = _series(broker)
         counts = held_by(broker.pid) | {"metric series": len(series)}
-    except (grpc.RpcError, OSError, HTTPException, lmdb.Error, InternalError):
+    except grpc.RpcError, OSError, HTTPException, lmdb.Error, InternalError:
         return None  # going down, coming up, or swapping in a snapshot: the next sample will do
     return NodeSample(
         in_use,

@@ -1,5 +1,5 @@
 # Build from the repository's root, because Holdfast is installed from there.
-FROM python:3.11-slim-bookworm
+FROM python:3.14-slim-bookworm
 COPY . /src
 RUN pip install -q --no-cache-dir -c /src/constraints.txt '/src[postgres,sqlalchemy]' alembic fastapi uvicorn
 WORKDIR /src/examples

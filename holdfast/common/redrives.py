@@ -81,7 +81,7 @@ def origin(topic: str, headers: Headers) -> tuple[str, int, int, int] | None:
             int(found[REDRIVE_OFFSET]),
             int(found[REDRIVE_APPEND_US]),
         )
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

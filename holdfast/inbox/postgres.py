@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Coroutine, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, cast, overload
 
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
@@ -22,8 +22,6 @@ from holdfast.inbox.statements import Statements, Steps, for_postgres, is_query,
 
 if TYPE_CHECKING:
     from holdfast.database.postgres import Async, Sync
-
-_T = TypeVar("_T")
 
 
 class PostgresInbox(Marks):
@@ -134,7 +132,7 @@ def _as_query(text: str) -> str:
     return text if is_query(text) else f"WITH done AS ({text} RETURNING 1) SELECT count(*) FROM done"
 
 
-def _run(connection: Sync, steps: Steps[_T]) -> _T:
+def _run[T](connection: Sync, steps: Steps[T]) -> T:
     with connection.cursor(row_factory=tuple_rows()) as cursor:
 
         def query(text: str, values: Any) -> Any:
@@ -143,7 +141,7 @@ def _run(connection: Sync, steps: Steps[_T]) -> _T:
         return run(steps, query, query)
 
 
-async def _run_async(connection: Async, steps: Steps[_T]) -> _T:
+async def _run_async[T](connection: Async, steps: Steps[T]) -> T:
     async with connection.cursor(row_factory=tuple_rows()) as cursor:
         try:
             text, values = next(steps)
@@ -156,4 +154,4 @@ async def _run_async(connection: Async, steps: Steps[_T]) -> _T:
                 else:
                     text, values = steps.send(answer)
         except StopIteration as end:
-            return cast("_T", end.value)
+            return cast("T", end.value)

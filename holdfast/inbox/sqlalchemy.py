@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from holdfast.client.model.times import Duration
 from holdfast.client.model.types import Record
@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from sqlalchemy import Connection, MetaData
 
     from holdfast.database.sqlalchemy import Async, Sync
-
-_T = TypeVar("_T")
 
 
 class SqlAlchemyInbox(Marks):
@@ -131,5 +129,5 @@ class SqlAlchemyInbox(Marks):
             execute(connection, of_dialect(connection, self._sql).forget, self._at(*mark))
 
 
-def _run(connection: Connection, steps: Steps[_T]) -> _T:
+def _run[T](connection: Connection, steps: Steps[T]) -> T:
     return run(steps, partial(scalar, connection), partial(execute, connection))

@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import access_pb2 as holdfast_dot_v1_dot_access__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/access_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/access_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class AccessStub(object):
+class AccessStub:
     """Any broker accepts these calls, and each call is safe to retry.
     """
 
@@ -72,7 +72,7 @@ class AccessStub(object):
                 _registered_method=True)
 
 
-class AccessServicer(object):
+class AccessServicer:
     """Any broker accepts these calls, and each call is safe to retry.
     """
 
@@ -168,7 +168,7 @@ def add_AccessServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Access(object):
+class Access:
     """Any broker accepts these calls, and each call is safe to retry.
     """
 

@@ -1,7 +1,8 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -13,7 +14,7 @@ class SetArchiveRequest(_message.Message):
     location: str
     take_over: bool
     lost: bool
-    def __init__(self, location: _Optional[str] = ..., take_over: bool = ..., lost: bool = ...) -> None: ...
+    def __init__(self, location: _Optional[str] = ..., take_over: _Optional[bool] = ..., lost: _Optional[bool] = ...) -> None: ...
 
 class SetArchiveResponse(_message.Message):
     __slots__ = ("warnings",)
@@ -58,7 +59,7 @@ class ArchiveStatus(_message.Message):
     damaged_objects: int
     only_deletions_fail: bool
     erase_problem: str
-    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ..., unknown_objects: _Optional[int] = ..., twin: _Optional[str] = ..., damaged_objects: _Optional[int] = ..., only_deletions_fail: bool = ..., erase_problem: _Optional[str] = ...) -> None: ...
+    def __init__(self, location: _Optional[str] = ..., unconfirmed: _Optional[_Mapping[str, str]] = ..., problem: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[ArchivedTopic, _Mapping]]] = ..., expired_objects: _Optional[int] = ..., inherited_objects: _Optional[int] = ..., read_problem: _Optional[str] = ..., unknown_objects: _Optional[int] = ..., twin: _Optional[str] = ..., damaged_objects: _Optional[int] = ..., only_deletions_fail: _Optional[bool] = ..., erase_problem: _Optional[str] = ...) -> None: ...
 
 class ArchivedTopic(_message.Message):
     __slots__ = ("name", "archive_after_ms", "records", "stored_bytes", "waiting_records", "waiting_bytes", "waiting_ms", "stays_local", "gaps")
@@ -94,7 +95,7 @@ class ListUnknownObjectsResponse(_message.Message):
     MORE_FIELD_NUMBER: _ClassVar[int]
     names: _containers.RepeatedScalarFieldContainer[str]
     more: bool
-    def __init__(self, names: _Optional[_Iterable[str]] = ..., more: bool = ...) -> None: ...
+    def __init__(self, names: _Optional[_Iterable[str]] = ..., more: _Optional[bool] = ...) -> None: ...
 
 class DeleteUnknownObjectsRequest(_message.Message):
     __slots__ = ("names",)
@@ -116,7 +117,7 @@ class VerifyArchiveRequest(_message.Message):
     partition: int
     offset: int
     without_marker: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., without_marker: bool = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., without_marker: _Optional[bool] = ...) -> None: ...
 
 class VerifyArchiveResponse(_message.Message):
     __slots__ = ("done", "partition", "offset", "records", "stored_bytes", "damage", "damaged_objects", "marker_missing")
@@ -143,7 +144,7 @@ class VerifyArchiveResponse(_message.Message):
     damage: _containers.RepeatedCompositeFieldContainer[ArchiveDamage]
     damaged_objects: _containers.ScalarMap[int, str]
     marker_missing: bool
-    def __init__(self, done: bool = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., records: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., damage: _Optional[_Iterable[_Union[ArchiveDamage, _Mapping]]] = ..., damaged_objects: _Optional[_Mapping[int, str]] = ..., marker_missing: bool = ...) -> None: ...
+    def __init__(self, done: _Optional[bool] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., records: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., damage: _Optional[_Iterable[_Union[ArchiveDamage, _Mapping]]] = ..., damaged_objects: _Optional[_Mapping[int, str]] = ..., marker_missing: _Optional[bool] = ...) -> None: ...
 
 class RepairObjectRequest(_message.Message):
     __slots__ = ("object_number", "data")
@@ -157,7 +158,7 @@ class RepairObjectResponse(_message.Message):
     __slots__ = ("mismatch",)
     MISMATCH_FIELD_NUMBER: _ClassVar[int]
     mismatch: bool
-    def __init__(self, mismatch: bool = ...) -> None: ...
+    def __init__(self, mismatch: _Optional[bool] = ...) -> None: ...
 
 class ForgetRecordsRequest(_message.Message):
     __slots__ = ("topic", "object_number", "ranges")

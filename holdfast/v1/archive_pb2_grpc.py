@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import archive_pb2 as holdfast_dot_v1_dot_archive__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/archive_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/archive_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class ArchiveStub(object):
+class ArchiveStub:
     """`TopicLimits.archive_after_ms` selects the records that move to the archive.
     """
 
@@ -72,7 +72,7 @@ class ArchiveStub(object):
                 _registered_method=True)
 
 
-class ArchiveServicer(object):
+class ArchiveServicer:
     """`TopicLimits.archive_after_ms` selects the records that move to the archive.
     """
 
@@ -174,7 +174,7 @@ def add_ArchiveServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Archive(object):
+class Archive:
     """`TopicLimits.archive_after_ms` selects the records that move to the archive.
     """
 

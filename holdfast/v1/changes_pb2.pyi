@@ -7,7 +7,8 @@ from holdfast.v1 import topics_pb2 as _topics_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -83,4 +84,4 @@ class ChangedState(_message.Message):
     too_large: _containers.RepeatedScalarFieldContainer[str]
     later_grants: _containers.RepeatedCompositeFieldContainer[_access_pb2.Grant]
     undo_id: int
-    def __init__(self, topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., route: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., schedule: _Optional[_Union[_timers_pb2.Schedule, _Mapping]] = ..., quota: _Optional[_Union[_quotas_pb2.Quota, _Mapping]] = ..., grants: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., position: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., cut: _Optional[_Union[_bus_pb2.Cut, _Mapping]] = ..., paused: bool = ..., rate: _Optional[float] = ..., schema_version: _Optional[int] = ..., withheld: _Optional[_Iterable[str]] = ..., too_large: _Optional[_Iterable[str]] = ..., later_grants: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., undo_id: _Optional[int] = ...) -> None: ...
+    def __init__(self, topic: _Optional[_Union[_topics_pb2.Topic, _Mapping]] = ..., group: _Optional[_Union[_bus_pb2.GroupDefinition, _Mapping]] = ..., route: _Optional[_Union[_routes_pb2.RouteDefinition, _Mapping]] = ..., schedule: _Optional[_Union[_timers_pb2.Schedule, _Mapping]] = ..., quota: _Optional[_Union[_quotas_pb2.Quota, _Mapping]] = ..., grants: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., position: _Optional[str] = ..., partitions: _Optional[_Iterable[int]] = ..., cut: _Optional[_Union[_bus_pb2.Cut, _Mapping]] = ..., paused: _Optional[bool] = ..., rate: _Optional[float] = ..., schema_version: _Optional[int] = ..., withheld: _Optional[_Iterable[str]] = ..., too_large: _Optional[_Iterable[str]] = ..., later_grants: _Optional[_Iterable[_Union[_access_pb2.Grant, _Mapping]]] = ..., undo_id: _Optional[int] = ...) -> None: ...

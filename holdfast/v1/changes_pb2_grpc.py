@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import changes_pb2 as holdfast_dot_v1_dot_changes__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/changes_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/changes_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class ChangesStub(object):
+class ChangesStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -41,7 +41,7 @@ class ChangesStub(object):
                 _registered_method=True)
 
 
-class ChangesServicer(object):
+class ChangesServicer:
     """Missing associated documentation comment in .proto file."""
 
     def ListChanges(self, request, context):
@@ -67,7 +67,7 @@ def add_ChangesServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Changes(object):
+class Changes:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -2,7 +2,8 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -114,7 +115,7 @@ class ClusterStatus(_message.Message):
     hints_unsupported: bool
     state_difference: str
     diverged: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: bool = ..., joining: bool = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ..., other_histories: _Optional[_Iterable[str]] = ..., waits_for_founding: bool = ..., removed: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., needs_vacuum: bool = ..., site: _Optional[str] = ..., active_site: _Optional[str] = ..., parent_histories: _Optional[_Iterable[bytes]] = ..., fence: _Optional[str] = ..., unfenced: _Optional[_Iterable[str]] = ..., refused_copies: _Optional[_Mapping[str, str]] = ..., flush_seconds: _Optional[float] = ..., hints_off: _Optional[str] = ..., hints_unsupported: bool = ..., state_difference: _Optional[str] = ..., diverged: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., version: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., leader_id: _Optional[str] = ..., leader_address: _Optional[str] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., uptime_seconds: _Optional[float] = ..., data_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., accepting_writes: _Optional[bool] = ..., joining: _Optional[bool] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_blockers: _Optional[_Iterable[_Union[LevelBlocker, _Mapping]]] = ..., level_rises_at_us: _Optional[int] = ..., configuration_index: _Optional[int] = ..., history: _Optional[bytes] = ..., directory: _Optional[bytes] = ..., other_histories: _Optional[_Iterable[str]] = ..., waits_for_founding: _Optional[bool] = ..., removed: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., needs_vacuum: _Optional[bool] = ..., site: _Optional[str] = ..., active_site: _Optional[str] = ..., parent_histories: _Optional[_Iterable[bytes]] = ..., fence: _Optional[str] = ..., unfenced: _Optional[_Iterable[str]] = ..., refused_copies: _Optional[_Mapping[str, str]] = ..., flush_seconds: _Optional[float] = ..., hints_off: _Optional[str] = ..., hints_unsupported: _Optional[bool] = ..., state_difference: _Optional[str] = ..., diverged: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class LevelBlocker(_message.Message):
     __slots__ = ("node_id", "reason")
@@ -148,7 +149,7 @@ class Member(_message.Message):
     site: str
     standby: bool
     standby_lag: StandbyLag
-    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., connected: bool = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., learner: bool = ..., replaces: _Optional[str] = ..., site: _Optional[str] = ..., standby: bool = ..., standby_lag: _Optional[_Union[StandbyLag, _Mapping]] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., learner: _Optional[bool] = ..., replaces: _Optional[str] = ..., site: _Optional[str] = ..., standby: _Optional[bool] = ..., standby_lag: _Optional[_Union[StandbyLag, _Mapping]] = ...) -> None: ...
 
 class StandbyLag(_message.Message):
     __slots__ = ("seconds", "bytes", "is_minimum")
@@ -158,7 +159,7 @@ class StandbyLag(_message.Message):
     seconds: float
     bytes: int
     is_minimum: bool
-    def __init__(self, seconds: _Optional[float] = ..., bytes: _Optional[int] = ..., is_minimum: bool = ...) -> None: ...
+    def __init__(self, seconds: _Optional[float] = ..., bytes: _Optional[int] = ..., is_minimum: _Optional[bool] = ...) -> None: ...
 
 class FoundClusterRequest(_message.Message):
     __slots__ = ()
@@ -202,7 +203,7 @@ class SwitchSiteRequest(_message.Message):
     ALLOW_FEWER_FIELD_NUMBER: _ClassVar[int]
     site: str
     allow_fewer: bool
-    def __init__(self, site: _Optional[str] = ..., allow_fewer: bool = ...) -> None: ...
+    def __init__(self, site: _Optional[str] = ..., allow_fewer: _Optional[bool] = ...) -> None: ...
 
 class RaiseLevelRequest(_message.Message):
     __slots__ = ("without",)
@@ -276,7 +277,7 @@ class BackupRequest(_message.Message):
     tables: bool
     erasures_after: int
     objects: ObjectNumbers
-    def __init__(self, after_index: _Optional[int] = ..., copied: _Optional[_Iterable[_Union[LogMark, _Mapping]]] = ..., tables: bool = ..., erasures_after: _Optional[int] = ..., objects: _Optional[_Union[ObjectNumbers, _Mapping]] = ...) -> None: ...
+    def __init__(self, after_index: _Optional[int] = ..., copied: _Optional[_Iterable[_Union[LogMark, _Mapping]]] = ..., tables: _Optional[bool] = ..., erasures_after: _Optional[int] = ..., objects: _Optional[_Union[ObjectNumbers, _Mapping]] = ...) -> None: ...
 
 class ObjectNumbers(_message.Message):
     __slots__ = ("runs",)
@@ -387,4 +388,4 @@ class BackupEnd(_message.Message):
     objects: ObjectNumbers
     next_object: int
     removed_records: int
-    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., time_us: _Optional[int] = ..., tables: bool = ..., follows: bool = ..., partitions: _Optional[_Iterable[_Union[PartitionDigest, _Mapping]]] = ..., first_erasure: _Optional[int] = ..., last_erasure: _Optional[int] = ..., objects: _Optional[_Union[ObjectNumbers, _Mapping]] = ..., next_object: _Optional[int] = ..., removed_records: _Optional[int] = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., time_us: _Optional[int] = ..., tables: _Optional[bool] = ..., follows: _Optional[bool] = ..., partitions: _Optional[_Iterable[_Union[PartitionDigest, _Mapping]]] = ..., first_erasure: _Optional[int] = ..., last_erasure: _Optional[int] = ..., objects: _Optional[_Union[ObjectNumbers, _Mapping]] = ..., next_object: _Optional[int] = ..., removed_records: _Optional[int] = ...) -> None: ...

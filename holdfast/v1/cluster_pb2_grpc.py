@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import cluster_pb2 as holdfast_dot_v1_dot_cluster__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/cluster_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/cluster_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class ClusterStub(object):
+class ClusterStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -86,7 +86,7 @@ class ClusterStub(object):
                 _registered_method=True)
 
 
-class ClusterServicer(object):
+class ClusterServicer:
     """Missing associated documentation comment in .proto file."""
 
     def GetStatus(self, request, context):
@@ -226,7 +226,7 @@ def add_ClusterServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Cluster(object):
+class Cluster:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

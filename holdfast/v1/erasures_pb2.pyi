@@ -2,7 +2,8 @@ from holdfast.v1 import bus_pb2 as _bus_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -87,7 +88,7 @@ class EraseResponse(_message.Message):
     holding_groups: _containers.RepeatedScalarFieldContainer[str]
     hidden_groups: int
     left: LeftCopies
-    def __init__(self, erase_id: _Optional[bytes] = ..., finished: bool = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ..., problem: _Optional[str] = ..., purged_objects: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., records_by_topic: _Optional[_Mapping[str, int]] = ..., late_copies: _Optional[int] = ..., holding_groups: _Optional[_Iterable[str]] = ..., hidden_groups: _Optional[int] = ..., left: _Optional[_Union[LeftCopies, _Mapping]] = ...) -> None: ...
+    def __init__(self, erase_id: _Optional[bytes] = ..., finished: _Optional[bool] = ..., records: _Optional[int] = ..., delayed: _Optional[int] = ..., searched: _Optional[int] = ..., total: _Optional[int] = ..., topics: _Optional[_Iterable[str]] = ..., other_topics: _Optional[_Iterable[str]] = ..., unconfirmed_brokers: _Optional[_Iterable[str]] = ..., hidden_topics: _Optional[int] = ..., resume: _Optional[bytes] = ..., problem: _Optional[str] = ..., purged_objects: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., records_by_topic: _Optional[_Mapping[str, int]] = ..., late_copies: _Optional[int] = ..., holding_groups: _Optional[_Iterable[str]] = ..., hidden_groups: _Optional[int] = ..., left: _Optional[_Union[LeftCopies, _Mapping]] = ...) -> None: ...
 
 class Erasure(_message.Message):
     __slots__ = ("erase_id", "topics", "patterns", "key_hashes", "withdrawal", "withdrawal_hash", "letter_topics")
@@ -158,7 +159,7 @@ class CoveredTopic(_message.Message):
     sources: _containers.RepeatedScalarFieldContainer[str]
     has_dead_letters: bool
     foreign_routes: _containers.ScalarMap[str, int]
-    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., created_at_us: _Optional[int] = ..., sources: _Optional[_Iterable[str]] = ..., has_dead_letters: bool = ..., foreign_routes: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., created_at_us: _Optional[int] = ..., sources: _Optional[_Iterable[str]] = ..., has_dead_letters: _Optional[bool] = ..., foreign_routes: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class SkippedTopic(_message.Message):
     __slots__ = ("name", "reason")

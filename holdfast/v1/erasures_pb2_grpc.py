@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import erasures_pb2 as holdfast_dot_v1_dot_erasures__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/erasures_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/erasures_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class ErasuresStub(object):
+class ErasuresStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -56,7 +56,7 @@ class ErasuresStub(object):
                 _registered_method=True)
 
 
-class ErasuresServicer(object):
+class ErasuresServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Erase(self, request, context):
@@ -124,7 +124,7 @@ def add_ErasuresServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Erasures(object):
+class Erasures:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -2,7 +2,8 @@ from holdfast.v1 import groups_pb2 as _groups_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -158,7 +159,7 @@ class GetSummaryRequest(_message.Message):
     failures_only: bool
     skip: int
     limit: int
-    def __init__(self, contains: _Optional[str] = ..., topic: _Optional[str] = ..., failures_only: bool = ..., skip: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
+    def __init__(self, contains: _Optional[str] = ..., topic: _Optional[str] = ..., failures_only: _Optional[bool] = ..., skip: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class GetSummaryResponse(_message.Message):
     __slots__ = ("as_of_us", "topics", "groups", "topic_count", "group_count", "route_rates", "failing_filters", "recent_losses", "near_pauses", "retention_risks")

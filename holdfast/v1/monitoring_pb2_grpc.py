@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import monitoring_pb2 as holdfast_dot_v1_dot_monitoring__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/monitoring_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/monitoring_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class MonitoringStub(object):
+class MonitoringStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -61,7 +61,7 @@ class MonitoringStub(object):
                 _registered_method=True)
 
 
-class MonitoringServicer(object):
+class MonitoringServicer:
     """Missing associated documentation comment in .proto file."""
 
     def GetActivity(self, request, context):
@@ -137,7 +137,7 @@ def add_MonitoringServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Monitoring(object):
+class Monitoring:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -4,7 +4,8 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -115,7 +116,7 @@ class Hello(_message.Message):
     committed_index: int
     has_leader: bool
     diverged: bool
-    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., software_version: _Optional[str] = ..., client_address: _Optional[str] = ..., max_level: _Optional[int] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., history: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., made_at_level: _Optional[int] = ..., refusal: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., last_index: _Optional[int] = ..., peer_address: _Optional[str] = ..., joining: bool = ..., tls: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., site: _Optional[str] = ..., parents: _Optional[_Iterable[_Union[_log_pb2.ParentHistory, _Mapping]]] = ..., fenced: bool = ..., leaderships: _Optional[bytes] = ..., committed_index: _Optional[int] = ..., has_leader: bool = ..., diverged: bool = ...) -> None: ...
+    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., software_version: _Optional[str] = ..., client_address: _Optional[str] = ..., max_level: _Optional[int] = ..., directory: _Optional[bytes] = ..., starts: _Optional[int] = ..., history: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., made_at_level: _Optional[int] = ..., refusal: _Optional[_Union[_errors_pb2.Error, _Mapping]] = ..., last_index: _Optional[int] = ..., peer_address: _Optional[str] = ..., joining: _Optional[bool] = ..., tls: _Optional[bool] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., site: _Optional[str] = ..., parents: _Optional[_Iterable[_Union[_log_pb2.ParentHistory, _Mapping]]] = ..., fenced: _Optional[bool] = ..., leaderships: _Optional[bytes] = ..., committed_index: _Optional[int] = ..., has_leader: _Optional[bool] = ..., diverged: _Optional[bool] = ...) -> None: ...
 
 class LogEntry(_message.Message):
     __slots__ = ("index", "term", "command", "kind")
@@ -155,7 +156,7 @@ class AppendEntries(_message.Message):
     spared: _containers.RepeatedScalarFieldContainer[str]
     rest_s: int
     check: StateCheck
-    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: bool = ..., absent: _Optional[_Iterable[str]] = ..., spared: _Optional[_Iterable[str]] = ..., rest_s: _Optional[int] = ..., check: _Optional[_Union[StateCheck, _Mapping]] = ...) -> None: ...
+    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., pause_ms: _Optional[int] = ..., standby_index: _Optional[int] = ..., quorum_full: _Optional[bool] = ..., absent: _Optional[_Iterable[str]] = ..., spared: _Optional[_Iterable[str]] = ..., rest_s: _Optional[int] = ..., check: _Optional[_Union[StateCheck, _Mapping]] = ...) -> None: ...
 
 class StateCheck(_message.Message):
     __slots__ = ("index", "agreed")
@@ -173,7 +174,7 @@ class AgreedState(_message.Message):
     index: int
     hash: bytes
     is_binding: bool
-    def __init__(self, index: _Optional[int] = ..., hash: _Optional[bytes] = ..., is_binding: bool = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., hash: _Optional[bytes] = ..., is_binding: _Optional[bool] = ...) -> None: ...
 
 class StateHash(_message.Message):
     __slots__ = ("index", "hash")
@@ -219,7 +220,7 @@ class AppendReply(_message.Message):
     rest_s: int
     state: StateHash
     diverged: bool
-    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: bool = ..., storage_low: bool = ..., uncounted: bool = ..., joining: bool = ..., unread: bool = ..., applied_index: _Optional[int] = ..., unlinked: _Optional[_Iterable[str]] = ..., damage: _Optional[_Union[Damage, str]] = ..., flush_us: _Optional[int] = ..., rest_s: _Optional[int] = ..., state: _Optional[_Union[StateHash, _Mapping]] = ..., diverged: bool = ...) -> None: ...
+    def __init__(self, success: _Optional[bool] = ..., match_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., rejected_prev: _Optional[int] = ..., no_room: _Optional[bool] = ..., storage_low: _Optional[bool] = ..., uncounted: _Optional[bool] = ..., joining: _Optional[bool] = ..., unread: _Optional[bool] = ..., applied_index: _Optional[int] = ..., unlinked: _Optional[_Iterable[str]] = ..., damage: _Optional[_Union[Damage, str]] = ..., flush_us: _Optional[int] = ..., rest_s: _Optional[int] = ..., state: _Optional[_Union[StateHash, _Mapping]] = ..., diverged: _Optional[bool] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("pre_vote", "term", "last_index", "last_term", "transfer")
@@ -233,7 +234,7 @@ class VoteRequest(_message.Message):
     last_index: int
     last_term: int
     transfer: bool
-    def __init__(self, pre_vote: bool = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., transfer: bool = ...) -> None: ...
+    def __init__(self, pre_vote: _Optional[bool] = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., transfer: _Optional[bool] = ...) -> None: ...
 
 class VoteReply(_message.Message):
     __slots__ = ("pre_vote", "term", "granted")
@@ -243,7 +244,7 @@ class VoteReply(_message.Message):
     pre_vote: bool
     term: int
     granted: bool
-    def __init__(self, pre_vote: bool = ..., term: _Optional[int] = ..., granted: bool = ...) -> None: ...
+    def __init__(self, pre_vote: _Optional[bool] = ..., term: _Optional[int] = ..., granted: _Optional[bool] = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
     __slots__ = ("snapshot_id", "offset", "crc32c", "data", "last", "last_index", "last_term", "round", "store_bytes", "stamp_us")
@@ -267,7 +268,7 @@ class SnapshotChunk(_message.Message):
     round: int
     store_bytes: int
     stamp_us: int
-    def __init__(self, snapshot_id: _Optional[int] = ..., offset: _Optional[int] = ..., crc32c: _Optional[int] = ..., data: _Optional[bytes] = ..., last: bool = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., round: _Optional[int] = ..., store_bytes: _Optional[int] = ..., stamp_us: _Optional[int] = ...) -> None: ...
+    def __init__(self, snapshot_id: _Optional[int] = ..., offset: _Optional[int] = ..., crc32c: _Optional[int] = ..., data: _Optional[bytes] = ..., last: _Optional[bool] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., round: _Optional[int] = ..., store_bytes: _Optional[int] = ..., stamp_us: _Optional[int] = ...) -> None: ...
 
 class SnapshotReply(_message.Message):
     __slots__ = ("snapshot_id", "next_offset", "installed", "refused", "round", "uncounted")
@@ -283,7 +284,7 @@ class SnapshotReply(_message.Message):
     refused: bool
     round: int
     uncounted: bool
-    def __init__(self, snapshot_id: _Optional[int] = ..., next_offset: _Optional[int] = ..., installed: bool = ..., refused: bool = ..., round: _Optional[int] = ..., uncounted: bool = ...) -> None: ...
+    def __init__(self, snapshot_id: _Optional[int] = ..., next_offset: _Optional[int] = ..., installed: _Optional[bool] = ..., refused: _Optional[bool] = ..., round: _Optional[int] = ..., uncounted: _Optional[bool] = ...) -> None: ...
 
 class ForwardRequest(_message.Message):
     __slots__ = ("id", "op")
@@ -355,7 +356,7 @@ class JoinReply(_message.Message):
     fresh: bool
     joined: bool
     commit_index: int
-    def __init__(self, nonce: _Optional[int] = ..., fresh: bool = ..., joined: bool = ..., commit_index: _Optional[int] = ...) -> None: ...
+    def __init__(self, nonce: _Optional[int] = ..., fresh: _Optional[bool] = ..., joined: _Optional[bool] = ..., commit_index: _Optional[int] = ...) -> None: ...
 
 class RowRequest(_message.Message):
     __slots__ = ("id", "index", "term", "index_key")
@@ -393,4 +394,4 @@ class RowReply(_message.Message):
     index_key: bytes
     index_row: bytes
     applied_index: int
-    def __init__(self, id: _Optional[int] = ..., found: bool = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., kind: _Optional[int] = ..., command: _Optional[bytes] = ..., crc32c: _Optional[int] = ..., committed: bool = ..., index_key: _Optional[bytes] = ..., index_row: _Optional[bytes] = ..., applied_index: _Optional[int] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., found: _Optional[bool] = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., kind: _Optional[int] = ..., command: _Optional[bytes] = ..., crc32c: _Optional[int] = ..., committed: _Optional[bool] = ..., index_key: _Optional[bytes] = ..., index_row: _Optional[bytes] = ..., applied_index: _Optional[int] = ...) -> None: ...

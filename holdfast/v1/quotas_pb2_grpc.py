@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import quotas_pb2 as holdfast_dot_v1_dot_quotas__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/quotas_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/quotas_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class QuotasStub(object):
+class QuotasStub:
     """Changing quotas takes `manage` on the cluster.
     """
 
@@ -52,7 +52,7 @@ class QuotasStub(object):
                 _registered_method=True)
 
 
-class QuotasServicer(object):
+class QuotasServicer:
     """Changing quotas takes `manage` on the cluster.
     """
 
@@ -102,7 +102,7 @@ def add_QuotasServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Quotas(object):
+class Quotas:
     """Changing quotas takes `manage` on the cluster.
     """
 

@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import replays_pb2 as holdfast_dot_v1_dot_replays__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/replays_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/replays_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class ReplaysStub(object):
+class ReplaysStub:
     """Only members and calls that set `takes_replays` learn of a replay, and they get its records on a second stream.
     Changes require `manage` on the group, and reading requires any grant for it.
     """
@@ -68,7 +68,7 @@ class ReplaysStub(object):
                 _registered_method=True)
 
 
-class ReplaysServicer(object):
+class ReplaysServicer:
     """Only members and calls that set `takes_replays` learn of a replay, and they get its records on a second stream.
     Changes require `manage` on the group, and reading requires any grant for it.
     """
@@ -154,7 +154,7 @@ def add_ReplaysServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Replays(object):
+class Replays:
     """Only members and calls that set `takes_replays` learn of a replay, and they get its records on a second stream.
     Changes require `manage` on the group, and reading requires any grant for it.
     """

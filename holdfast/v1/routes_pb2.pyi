@@ -3,7 +3,8 @@ from holdfast.v1 import records_pb2 as _records_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -25,7 +26,7 @@ class RouteDefinition(_message.Message):
     dead_letter_topic: str
     exclude: _containers.RepeatedScalarFieldContainer[str]
     keep_filter_errors: bool
-    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., target: _Optional[str] = ..., where: _Optional[str] = ..., new_key: _Optional[str] = ..., dead_letter_topic: _Optional[str] = ..., exclude: _Optional[_Iterable[str]] = ..., keep_filter_errors: bool = ...) -> None: ...
+    def __init__(self, topics: _Optional[_Iterable[str]] = ..., patterns: _Optional[_Iterable[str]] = ..., target: _Optional[str] = ..., where: _Optional[str] = ..., new_key: _Optional[str] = ..., dead_letter_topic: _Optional[str] = ..., exclude: _Optional[_Iterable[str]] = ..., keep_filter_errors: _Optional[bool] = ...) -> None: ...
 
 class Route(_message.Message):
     __slots__ = ("name", "definition", "version", "defined_by", "defined_at_us", "waiting_reason", "lag", "counts", "positions", "last_error_at_us")
@@ -97,7 +98,7 @@ class SetRouteResponse(_message.Message):
     existed: bool
     warnings: _containers.RepeatedScalarFieldContainer[str]
     missed: int
-    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: bool = ..., warnings: _Optional[_Iterable[str]] = ..., missed: _Optional[int] = ...) -> None: ...
+    def __init__(self, route: _Optional[_Union[Route, _Mapping]] = ..., existed: _Optional[bool] = ..., warnings: _Optional[_Iterable[str]] = ..., missed: _Optional[int] = ...) -> None: ...
 
 class SeekRouteRequest(_message.Message):
     __slots__ = ("name", "to", "request_id", "position", "skipped")
@@ -137,7 +138,7 @@ class RepairRouteRequest(_message.Message):
     dry_run: bool
     repair_id: int
     continues: bool
-    def __init__(self, name: _Optional[str] = ..., start: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., position: _Optional[str] = ..., dry_run: bool = ..., repair_id: _Optional[int] = ..., continues: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., start: _Optional[_Union[_bus_pb2.Position, _Mapping]] = ..., position: _Optional[str] = ..., dry_run: _Optional[bool] = ..., repair_id: _Optional[int] = ..., continues: _Optional[bool] = ...) -> None: ...
 
 class RepairRouteResponse(_message.Message):
     __slots__ = ("done", "copied", "present", "dead_letters", "erased", "errors", "last_error", "missed", "read", "total", "warnings", "undoes_withdrawal")
@@ -165,7 +166,7 @@ class RepairRouteResponse(_message.Message):
     total: int
     warnings: _containers.RepeatedScalarFieldContainer[str]
     undoes_withdrawal: bool
-    def __init__(self, done: bool = ..., copied: _Optional[int] = ..., present: _Optional[int] = ..., dead_letters: _Optional[int] = ..., erased: _Optional[int] = ..., errors: _Optional[int] = ..., last_error: _Optional[str] = ..., missed: _Optional[int] = ..., read: _Optional[int] = ..., total: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., undoes_withdrawal: bool = ...) -> None: ...
+    def __init__(self, done: _Optional[bool] = ..., copied: _Optional[int] = ..., present: _Optional[int] = ..., dead_letters: _Optional[int] = ..., erased: _Optional[int] = ..., errors: _Optional[int] = ..., last_error: _Optional[str] = ..., missed: _Optional[int] = ..., read: _Optional[int] = ..., total: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., undoes_withdrawal: _Optional[bool] = ...) -> None: ...
 
 class GetRouteRequest(_message.Message):
     __slots__ = ("name",)
@@ -233,7 +234,7 @@ class RouteVerdict(_message.Message):
     error: str
     target: str
     key: bytes
-    def __init__(self, route: _Optional[str] = ..., topic: _Optional[str] = ..., where: _Optional[str] = ..., matches: bool = ..., error: _Optional[str] = ..., target: _Optional[str] = ..., key: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, route: _Optional[str] = ..., topic: _Optional[str] = ..., where: _Optional[str] = ..., matches: _Optional[bool] = ..., error: _Optional[str] = ..., target: _Optional[str] = ..., key: _Optional[bytes] = ...) -> None: ...
 
 class TestRouteRequest(_message.Message):
     __slots__ = ("topic", "where", "new_key", "last")

@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import routes_pb2 as holdfast_dot_v1_dot_routes__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/routes_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/routes_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class RoutesStub(object):
+class RoutesStub:
     """Each matching record is copied exactly once, in the order of the log. A copy has the header `holdfast-route`
     with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
     """
@@ -78,7 +78,7 @@ class RoutesStub(object):
                 _registered_method=True)
 
 
-class RoutesServicer(object):
+class RoutesServicer:
     """Each matching record is copied exactly once, in the order of the log. A copy has the header `holdfast-route`
     with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
     """
@@ -192,7 +192,7 @@ def add_RoutesServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Routes(object):
+class Routes:
     """Each matching record is copied exactly once, in the order of the log. A copy has the header `holdfast-route`
     with the value ROUTE/TOPIC/PARTITION/OFFSET, which names its original.
     """

@@ -1,7 +1,8 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -19,7 +20,7 @@ class SchemaVersion(_message.Message):
     breaking: bool
     defined_at_us: int
     defined_by: str
-    def __init__(self, version: _Optional[int] = ..., document: _Optional[str] = ..., warn_only: bool = ..., breaking: bool = ..., defined_at_us: _Optional[int] = ..., defined_by: _Optional[str] = ...) -> None: ...
+    def __init__(self, version: _Optional[int] = ..., document: _Optional[str] = ..., warn_only: _Optional[bool] = ..., breaking: _Optional[bool] = ..., defined_at_us: _Optional[int] = ..., defined_by: _Optional[str] = ...) -> None: ...
 
 class SchemaInfo(_message.Message):
     __slots__ = ("schema", "revision", "violations", "last_violation", "warnings")
@@ -49,7 +50,7 @@ class SetSchemaRequest(_message.Message):
     breaking: bool
     expected_revision: int
     force: bool
-    def __init__(self, topic: _Optional[str] = ..., document: _Optional[str] = ..., warn_only: bool = ..., breaking: bool = ..., expected_revision: _Optional[int] = ..., force: bool = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., document: _Optional[str] = ..., warn_only: _Optional[bool] = ..., breaking: _Optional[bool] = ..., expected_revision: _Optional[int] = ..., force: _Optional[bool] = ...) -> None: ...
 
 class GetSchemaRequest(_message.Message):
     __slots__ = ("topic", "version")

@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import schemas_pb2 as holdfast_dot_v1_dot_schemas__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/schemas_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/schemas_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class SchemasStub(object):
+class SchemasStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -51,7 +51,7 @@ class SchemasStub(object):
                 _registered_method=True)
 
 
-class SchemasServicer(object):
+class SchemasServicer:
     """Missing associated documentation comment in .proto file."""
 
     def SetSchema(self, request, context):
@@ -102,7 +102,7 @@ def add_SchemasServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Schemas(object):
+class Schemas:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

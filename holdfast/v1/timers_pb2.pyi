@@ -4,7 +4,8 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -85,7 +86,7 @@ class ScheduleInfo(_message.Message):
     last_at_us: int
     paused: bool
     next_ticks_us: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, schedule: _Optional[_Union[Schedule, _Mapping]] = ..., defined_by: _Optional[str] = ..., next_at_us: _Optional[int] = ..., last_at_us: _Optional[int] = ..., paused: bool = ..., next_ticks_us: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, schedule: _Optional[_Union[Schedule, _Mapping]] = ..., defined_by: _Optional[str] = ..., next_at_us: _Optional[int] = ..., last_at_us: _Optional[int] = ..., paused: _Optional[bool] = ..., next_ticks_us: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SetScheduleRequest(_message.Message):
     __slots__ = ("schedule",)
@@ -129,7 +130,7 @@ class PauseScheduleRequest(_message.Message):
     PAUSED_FIELD_NUMBER: _ClassVar[int]
     name: str
     paused: bool
-    def __init__(self, name: _Optional[str] = ..., paused: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., paused: _Optional[bool] = ...) -> None: ...
 
 class RunScheduleRequest(_message.Message):
     __slots__ = ("name", "transaction_id")

@@ -6,7 +6,7 @@ import warnings
 from holdfast.v1 import bus_pb2 as holdfast_dot_v1_dot_bus__pb2
 from holdfast.v1 import timers_pb2 as holdfast_dot_v1_dot_timers__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -19,14 +19,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/timers_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/timers_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class DelaysStub(object):
+class DelaysStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -47,7 +47,7 @@ class DelaysStub(object):
                 _registered_method=True)
 
 
-class DelaysServicer(object):
+class DelaysServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Transact(self, request, context):
@@ -85,7 +85,7 @@ def add_DelaysServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Delays(object):
+class Delays:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod
@@ -143,7 +143,7 @@ class Delays(object):
             _registered_method=True)
 
 
-class SchedulesStub(object):
+class SchedulesStub:
     """Every change requires `manage` on the topic.
     """
 
@@ -185,7 +185,7 @@ class SchedulesStub(object):
                 _registered_method=True)
 
 
-class SchedulesServicer(object):
+class SchedulesServicer:
     """Every change requires `manage` on the topic.
     """
 
@@ -272,7 +272,7 @@ def add_SchedulesServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Schedules(object):
+class Schedules:
     """Every change requires `manage` on the topic.
     """
 

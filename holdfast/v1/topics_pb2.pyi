@@ -3,7 +3,8 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -62,7 +63,7 @@ class TopicLimits(_message.Message):
     archive_after_ms: int
     protected: bool
     reply_group: str
-    def __init__(self, max_record_bytes: _Optional[int] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., idempotency_ttl_ms: _Optional[int] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., backlog: _Optional[_Iterable[_Union[BacklogLimit, _Mapping]]] = ..., compact_after_ms: _Optional[int] = ..., tombstone_ttl_ms: _Optional[int] = ..., archive_after_ms: _Optional[int] = ..., protected: bool = ..., reply_group: _Optional[str] = ...) -> None: ...
+    def __init__(self, max_record_bytes: _Optional[int] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., idempotency_ttl_ms: _Optional[int] = ..., priority: _Optional[_Union[_records_pb2.Priority, str]] = ..., backlog: _Optional[_Iterable[_Union[BacklogLimit, _Mapping]]] = ..., compact_after_ms: _Optional[int] = ..., tombstone_ttl_ms: _Optional[int] = ..., archive_after_ms: _Optional[int] = ..., protected: _Optional[bool] = ..., reply_group: _Optional[str] = ...) -> None: ...
 
 class BacklogLimit(_message.Message):
     __slots__ = ("group", "max_records", "max_lag_ms")
@@ -114,7 +115,7 @@ class CreateTopicRequest(_message.Message):
     limits: TopicLimits
     if_not_exists: bool
     refuse_idempotency_keys: bool
-    def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[TopicLimits, _Mapping]] = ..., if_not_exists: bool = ..., refuse_idempotency_keys: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., limits: _Optional[_Union[TopicLimits, _Mapping]] = ..., if_not_exists: _Optional[bool] = ..., refuse_idempotency_keys: _Optional[bool] = ...) -> None: ...
 
 class GetTopicRequest(_message.Message):
     __slots__ = ("name", "to_publish")
@@ -122,7 +123,7 @@ class GetTopicRequest(_message.Message):
     TO_PUBLISH_FIELD_NUMBER: _ClassVar[int]
     name: str
     to_publish: bool
-    def __init__(self, name: _Optional[str] = ..., to_publish: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., to_publish: _Optional[bool] = ...) -> None: ...
 
 class ListTopicsRequest(_message.Message):
     __slots__ = ()
@@ -178,4 +179,4 @@ class CompactTopicResponse(_message.Message):
     keyless_records: int
     offsets_done: int
     offsets_total: int
-    def __init__(self, done: bool = ..., term: _Optional[int] = ..., removed_records: _Optional[int] = ..., keyless_records: _Optional[int] = ..., offsets_done: _Optional[int] = ..., offsets_total: _Optional[int] = ...) -> None: ...
+    def __init__(self, done: _Optional[bool] = ..., term: _Optional[int] = ..., removed_records: _Optional[int] = ..., keyless_records: _Optional[int] = ..., offsets_done: _Optional[int] = ..., offsets_total: _Optional[int] = ...) -> None: ...

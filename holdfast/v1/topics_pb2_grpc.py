@@ -5,7 +5,7 @@ import warnings
 
 from holdfast.v1 import topics_pb2 as holdfast_dot_v1_dot_topics__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in holdfast/v1/topics_pb2_grpc.py depends on'
+        + ' but the generated code in holdfast/v1/topics_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class TopicsStub(object):
+class TopicsStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -66,7 +66,7 @@ class TopicsStub(object):
                 _registered_method=True)
 
 
-class TopicsServicer(object):
+class TopicsServicer:
     """Missing associated documentation comment in .proto file."""
 
     def CreateTopic(self, request, context):
@@ -149,7 +149,7 @@ def add_TopicsServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Topics(object):
+class Topics:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -87,7 +87,7 @@ def test_records_know_their_places() -> None:
         (b'[{"a": 1},\n null]', "f line 2, column 2: element 2 of the array is not an object"),
         (b'[{},\n{"a": "\xe9"}]', "f line 2, column 8: not UTF-8: .* --encoding cp1252"),
         (b'\n{"a": "\xe9"}', "f line 2: not UTF-8: .* --encoding cp1252"),
-        pytest.param(b"[" * 100_000, "f: the JSON is nested too deeply", id="deep"),
+        pytest.param(b"[" * 2_000_000, "f: the JSON is nested too deeply", id="deep"),
     ],
 )
 def test_a_broken_file_is_refused_before_its_first_record(text: bytes, message: str) -> None:

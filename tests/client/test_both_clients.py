@@ -33,7 +33,7 @@ TRIALS = {}
 def takes_client(function):
     try:
         parameters = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     # A type in brackets is an argument of a callback, and `client: str` is a broker's address.
     types = [(each.name, re.sub(r"\[.*\]", "", str(each.annotation))) for each in parameters]

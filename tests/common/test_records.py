@@ -293,7 +293,7 @@ def test_a_changed_byte_never_passes_as_other_records(position: int, value: int)
     damaged[position % len(data)] = value
     try:
         check_batch(bytes(damaged))
-    except (MalformedBatchError, CorruptBatchError):
+    except MalformedBatchError, CorruptBatchError:
         return
     assert decode_batch(bytes(damaged)).values == decode_batch(data).values
 

@@ -34,8 +34,6 @@ def broker(cluster):
 @pytest.fixture
 def kafka():
     """Yield Kafka's addresses and the names of two empty topics."""
-    if sys.version_info >= (3, 15):
-        pytest.skip("confluent-kafka has no build for this Python")
     from confluent_kafka import Producer
     from confluent_kafka.admin import AdminClient, NewTopic
 

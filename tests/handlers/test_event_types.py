@@ -4,12 +4,11 @@ import importlib
 import sys
 from dataclasses import dataclass
 from enum import Enum
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, ClassVar, Literal, TypeAliasType
 
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType
 
 import holdfast
 from holdfast import Retry, subscriber
@@ -340,11 +339,11 @@ Day, Night = Enum("Day", {"NOON": "noon"}), Enum("Night", {"LATE": "late"})
 
 
 class Tree(pydantic.BaseModel):
-    left: "Tree | None"
+    left: Tree | None
 
 
 class Twin(pydantic.BaseModel):
-    left: "Twin | None"
+    left: Twin | None
 
 
 @pytest.mark.parametrize(

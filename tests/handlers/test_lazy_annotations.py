@@ -1,7 +1,6 @@
-"""Reads handlers as Python 3.14 has them written: without `from __future__ import annotations`."""
+"""Reads handlers that are written without `from __future__ import annotations`."""
 
 import functools
-import sys
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -15,8 +14,6 @@ if TYPE_CHECKING:
 
     import holdfast
     from holdfast import Context, Record
-
-pytestmark = pytest.mark.skipif(sys.version_info < (3, 14), reason="earlier Pythons evaluate them at once")
 
 
 def test_annotations_imported_only_for_type_checkers_still_identify_parameters():

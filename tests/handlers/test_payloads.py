@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections.abc import Callable
 from datetime import datetime
-from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NewType, TypedDict, TypeVar
 
 import msgspec
 import pydantic
@@ -61,7 +61,7 @@ class Tree(msgspec.Struct):
     below: list[Tree] = []
 
 
-class Box(msgspec.Struct, Generic[T]):
+class Box[T](msgspec.Struct):
     held: T
 
 

@@ -316,7 +316,7 @@ class Shop(RuleBasedStateMachine):
         for record in [each for each in self.model.stored(topic) if each.key == key]:
             try:
                 await act(group.name, (topic, 0, record.offset))
-            except (AlreadySettledError, FailedPreconditionError):
+            except AlreadySettledError, FailedPreconditionError:
                 assert not self.model.resolve(group, record, action), "an action is refused"
             else:
                 assert self.model.resolve(group, record, action), "an action is accepted"

@@ -41,7 +41,7 @@ class Record:
     index: int = 0  # This is the position in the log of all topics.
     removed: str = ""  # The cause is "compacted", "erased", "withdrawn", "expired" or "lost".
     trimmed: bool = False  # Retention has passed the offset, whatever removed the record.
-    original: "Record | None" = None  # A dead letter or a copy was made of this record.
+    original: Record | None = None  # A dead letter or a copy was made of this record.
     addressee: str = ""  # A redriven copy is for this group.
     chunk_end: int = 0  # If the record is archived, this is the index behind the last record of its chunk.
 
@@ -87,7 +87,7 @@ def judge(where, record):
     """Return "match", "filtered" or "failed"; for a deletion whose value would be needed, "unknown"."""
     try:
         return "match" if CONDITIONS[where](record.key, record.value) else "filtered"
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return "unknown" if record.is_deletion else "failed"
 
 
@@ -95,7 +95,7 @@ def lacks_field(record):
     """Tell whether the only field that conditions read is missing or null."""
     try:
         return json.loads(record.value).get("n") is None
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return False
 
 

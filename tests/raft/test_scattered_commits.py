@@ -35,7 +35,7 @@ def test_a_backlog_of_entries_is_committed_whenever_the_store_is_scattered(monke
         counts = committed[node.store]
         assert node.values() == values
         assert counts[-1] >= 90
-        assert max(map(int.__sub__, counts[1:], counts)) == 10
+        assert max(map(int.__sub__, counts[1:], counts, strict=False)) == 10
 
 
 def test_operations_with_many_keys_do_not_share_an_entry():

@@ -17,7 +17,7 @@ def parameters(thing):
     """Return the name, the kind and whether it has a default for each parameter, or None for a value."""
     try:
         found = inspect.signature(thing).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     return [(each.name, each.kind.name, each.default is not each.empty) for each in found]
 

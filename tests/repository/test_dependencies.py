@@ -48,16 +48,14 @@ ON_THE_NEWEST = {
 }
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14"])
-def test_the_pinned_packages_have_wheels(python, tmp_path):
+def test_the_pinned_packages_have_wheels(tmp_path):
     lines = (ROOT / "constraints.txt").read_text().splitlines()
     pins = [
         f"{pin.name}{pin.specifier}"
         for pin in (Requirement(line) for line in lines if not line.startswith("#"))
-        if pin.name != WITHOUT_WHEEL and (not pin.marker or pin.marker.evaluate({"python_version": python}))
+        if pin.name != WITHOUT_WHEEL
     ]
-    # Some packages refuse the first patch releases of a Python, and pip would assume the very first.
-    options = ["--dry-run", "--no-deps", "--only-binary=:all:", f"--python-version={python}.99"]
+    options = ["--dry-run", "--no-deps", "--only-binary=:all:"]
     subprocess.run([*INSTALL, *options, "--target", tmp_path, *pins], check=True)
 
 
@@ -88,7 +86,6 @@ def test_holdfast_works_on_the_newest_release(package, tmp_path):
     run_with(package, ON_THE_NEWEST[package], tmp_path)
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="the lowest version has no wheel for this Python")
 def test_holdfast_works_on_the_lowest_grpcio(tmp_path):
     ranges = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     # The generated code in grpcio's other packages refuses an older grpcio.
@@ -108,7 +105,6 @@ def test_the_lowest_tomlkit_and_one_with_newer_escapes_write_what_python_reads(v
 
 
 @pytest.mark.true_starts
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="the lowest versions have no wheels for this Python")
 def test_brokers_on_the_lowest_and_the_newest_dependencies_compute_the_same_hash(tmp_path):
     ranges = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     lowest = [each.replace(">=", "==") for each in ranges]

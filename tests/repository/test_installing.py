@@ -95,8 +95,7 @@ def newest(tmp_path_factory):
 @pytest.fixture(scope="module")
 def url(tmp_path_factory):
     source = tmp_path_factory.mktemp("source")
-    # The pip that comes with Python 3.11 refuses a URL without a host.
-    return f"file://localhost{source}@{commit_sources(source)}"
+    return f"file://{source}@{commit_sources(source)}"
 
 
 @pytest.fixture

@@ -69,19 +69,16 @@ def test_the_shipped_files_decode_every_detail_of_an_error(tmp_path) -> None:
     assert request.field_violations[0].field == "topic"
 
 
-def test_a_newer_compiler_finds_a_changed_descriptor_but_writes_nothing(tmp_path, monkeypatch) -> None:
+def test_the_check_finds_stale_code_and_only_a_run_without_it_writes(tmp_path, monkeypatch) -> None:
     kept = shutil.copytree(ROOT / proto.PACKAGE, tmp_path / proto.PACKAGE) / "records_pb2.py"
     monkeypatch.setattr(proto, "ROOT", tmp_path)
-    monkeypatch.setattr(proto, "version", lambda _: "1.85.1")
-    monkeypatch.setattr(sys, "argv", ["proto.py"])
-    kept.write_text(in_another_style := kept.read_text() + "# Another compiler has another style.\n")
-    assert proto.main() == 0
-    assert kept.read_text() == in_another_style
+    fresh = kept.read_text()
+    kept.write_text(stale := fresh.replace("ttempts", "ttempt_"))
 
-    kept.write_text(stale := in_another_style.replace("ttempts", "ttempt_"))
-    with pytest.raises(SystemExit, match=r"stale: records_pb2\.py; only grpcio-tools 1\.71\.0"):
-        proto.main()
-    assert kept.read_text() == stale
+    monkeypatch.setattr(sys, "argv", ["proto.py", "--check"])
+    assert (proto.main(), kept.read_text()) == (1, stale)
+    monkeypatch.setattr(sys, "argv", ["proto.py"])
+    assert (proto.main(), kept.read_text()) == (0, fresh)
 
 
 @pytest.fixture(scope="module")

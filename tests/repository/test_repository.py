@@ -40,7 +40,7 @@ def test_every_direct_dependency_is_pinned_within_its_range() -> None:
         assert versions[_canonical(requirement.name)] in requirement.specifier, requirement
 
 
-@pytest.mark.parametrize("minor", [32, 46, 60])
+@pytest.mark.parametrize("minor", [43, 46, 60])
 def test_telemetry_packages_of_any_one_day_are_in_range(minor: int) -> None:
     """Packages that instrument libraries need the release of their own day."""
     ranges = {
@@ -51,14 +51,6 @@ def test_telemetry_packages_of_any_one_day_are_in_range(minor: int) -> None:
     assert len(ranges) == 2
     for name, allowed in ranges.items():
         assert allowed.contains(f"1.{minor}.1", prereleases=True), name
-
-
-def test_no_source_reads_attributes_of_fields_that_protobuf_5_lacks() -> None:
-    folders = ("holdfast", "cluster", "rpc", "storage")
-    sources = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
-    # Protobuf has these as properties. A call is pydantic's method of the same name.
-    uses = re.compile(r"\.is_(repeated|required)\b(?!\()")
-    assert [path for path in sources if uses.search(path.read_text())] == []
 
 
 def test_one_module_declares_all_feature_levels() -> None:

@@ -96,7 +96,6 @@ def test_installed_wheel_works(wheel: Path, tmp_path: Path) -> None:
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="the lowest versions have no wheels for this Python")
 def test_the_lowest_versions_run_a_broker_and_a_handler(wheel: Path, tmp_path: Path) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     ranges = [*project["dependencies"], *project["optional-dependencies"]["console"]]
@@ -117,7 +116,6 @@ def test_the_lowest_versions_run_a_broker_and_a_handler(wheel: Path, tmp_path: P
     assert handled == "Order(books=2)\n"
     assert broker.returncode == 0
     assert "Traceback" not in log
-    assert "with grpcio 1.71.0, an overloaded broker" in log
 
 
 _WORKER = """
@@ -142,7 +140,7 @@ async def main():
 
 asyncio.run(main())
 
-# A fork needs the open stream to end, which an old grpcio does not do when its channel closes.
+# A fork needs the open stream to end when its channel closes.
 with holdfast.connect_sync(sys.argv[1]) as bus:
     bus.publish("orders", Order(3))
     if not os.fork():

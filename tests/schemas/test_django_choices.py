@@ -1,7 +1,8 @@
-"""Django's choices are enums with a metaclass of their own, which msgspec's descriptions do not know."""
+"""Django's choices are enums with a metaclass of their own, which msgspec 0.22 describes as custom types."""
 
 from dataclasses import dataclass
 
+import jsonschema_rs
 import pytest
 from django.db.models import IntegerChoices, TextChoices
 
@@ -35,11 +36,13 @@ def test_an_event_with_choices_is_read_back():
         decoder_for(Order)(b'{"state": "lost", "levels": {}}')
 
 
-def test_the_schema_lists_the_choices():
-    fields = document_of(Order)["$defs"]["Order"]["properties"]
-    assert {"enum": ["open", "paid"]} in fields["state"]["anyOf"]
-    assert fields["levels"]["propertyNames"] == {"enum": ["open", "paid"]}
-    assert fields["levels"]["additionalProperties"] == {"enum": [1, 3]}
+def test_the_schema_allows_only_the_choices():
+    is_valid = jsonschema_rs.validator_for(document_of(Order)).is_valid
+    assert is_valid({"state": "paid", "levels": {"open": 1, "paid": 3}})
+    assert is_valid({"state": None, "levels": {}})
+    assert not is_valid({"state": "lost", "levels": {}})
+    assert not is_valid({"state": "open", "levels": {"lost": 1}})
+    assert not is_valid({"state": "open", "levels": {"open": 2}})
 
 
 def test_arrow_gives_a_choice_the_type_of_its_value():

@@ -7,12 +7,11 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from functools import reduce
 from operator import or_
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypeAliasType
 
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType
 
 from holdfast.client.model.encoding import to_value
 from holdfast.client.model.handler_errors import PayloadError

@@ -15,7 +15,7 @@ from holdfast.rpc.node.clock import SystemClock
 _P = ParamSpec("_P")
 
 
-def in_virtual_time(test: Callable[_P, Coroutine[Any, Any, None]]) -> Callable[_P, None]:
+def in_virtual_time[**P](test: Callable[_P, Coroutine[Any, Any, None]]) -> Callable[_P, None]:
     """Run a test without sockets or threads on a loop whose time passes only when all its tasks wait."""
 
     @wraps(test)

@@ -15,7 +15,7 @@ from holdfast.chaos.processes import LocalCluster
 from holdfast.chaos.security import Security
 
 Holdfast = Callable[..., "subprocess.CompletedProcess[str]"]
-#: Arguments for Python. From 3.12 on it warns about every fork of a process that has threads.
+#: Arguments for Python. It warns about every fork of a process that has threads.
 QUIET_FORKS = ("-W", "ignore:This process:DeprecationWarning")
 
 

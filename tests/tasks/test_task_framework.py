@@ -13,9 +13,9 @@ import django
 from django.conf import settings
 from django.core.management import call_command
 
-def start(**more):
+def start(*apps, **more):
     settings.configure(
-        INSTALLED_APPS=["holdfast.integrations.django", "holdfast.integrations.django.tables"],
+        INSTALLED_APPS=["holdfast.integrations.django", "holdfast.integrations.django.tables", *apps],
         DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
         HOLDFAST={},
         **more,
@@ -46,7 +46,7 @@ call_command("holdfast_worker")
 assert "django_tasks" not in sys.modules
 """
 WITH_TASKS = """
-start(TASKS={"default": {"BACKEND": "holdfast.integrations.django.Backend"}})
+start("django_tasks", TASKS={"default": {"BACKEND": "holdfast.integrations.django.Backend"}})
 call_command("check")
 """
 

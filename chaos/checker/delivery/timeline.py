@@ -13,7 +13,7 @@ from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from functools import cached_property
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from holdfast.chaos.checker.delivery.sessions import SLACK, Reigns, Session, Sessions, conditions
 from holdfast.chaos.checker.delivery_events import (
@@ -41,9 +41,6 @@ from holdfast.chaos.checker.view import Log, View
 
 class _OfGroup(Protocol):
     group: str
-
-
-_E = TypeVar("_E", bound=_OfGroup)
 
 
 class Timeline:
@@ -274,8 +271,8 @@ def _sessions(definitions: list[GroupDefined]) -> Sessions:
     )
 
 
-def _by_group(events: Iterable[_E]) -> dict[str, list[_E]]:
-    found: dict[str, list[_E]] = defaultdict(list)
+def _by_group[E: _OfGroup](events: Iterable[E]) -> dict[str, list[E]]:
+    found: dict[str, list[E]] = defaultdict(list)
     for event in events:
         found[event.group].append(event)
     return found

@@ -43,7 +43,7 @@ async def _measure() -> None:
             slowest = list(await round_trip())
             while not ended.at_eof():
                 await asyncio.sleep(_PAUSE_S)
-                slowest = list(map(max, slowest, await round_trip()))
+                slowest = list(map(max, slowest, await round_trip(), strict=False))
             print(*slowest, flush=True)
 
 

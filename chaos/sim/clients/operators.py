@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import grpc
 
@@ -22,8 +21,6 @@ from holdfast.client.transport.failures import is_uncertain
 from holdfast.errors import GroupConflictError, HoldfastError
 from holdfast.v1 import groups_pb2
 from holdfast.v1.methods import Groups
-
-_Note = TypeVar("_Note", Sought, Restored)
 
 #: Seconds one node may take to say how far the group is behind.
 _LAG_TIMEOUT = 0.5
@@ -217,7 +214,7 @@ class Operator(Actor):
             for partition in range(work.topics[work.topic])
         ]
 
-    async def _noted(self, notes: list[_Note], call: Awaitable[object]) -> None:
+    async def _noted[Note: (Sought, Restored)](self, notes: list[Note], call: Awaitable[object]) -> None:
         """What was asked for, and what was heard of it."""
         for note in notes:
             self.history.add(note)

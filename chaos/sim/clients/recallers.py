@@ -83,7 +83,7 @@ class Recaller(_Participant):
         self._filtered: list[str] = []
 
     async def live(self) -> None:
-        kinds = ["pause", *get_args(StopKind)]
+        kinds: list[StopKind] = ["pause", *get_args(StopKind)]
         self.rng.shuffle(kinds)
         if self._chores.has_loads:  # A storm has few rounds, so begin with the actions that a load concerns.
             kinds.sort(key=lambda kind: kind not in ("pause", "erase"))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from holdfast.chaos.checker.history import History
 from holdfast.chaos.checker.replay_events import ReplayRun
@@ -17,8 +16,6 @@ from holdfast.client.client import Client
 from holdfast.client.model.groups import Ordering, Semantics
 from holdfast.client.model.received import Nack, ReceivedList
 from holdfast.errors import HoldfastError, InternalError, InvalidArgumentError, UnknownReplayError
-
-_T = TypeVar("_T")
 
 _SEMANTICS: tuple[Semantics, ...] = ("at_least_once", "exactly_once", "exactly_once", "at_most_once")
 _ORDERINGS: tuple[Ordering, ...] = ("partition", "none", "key")
@@ -113,7 +110,7 @@ class ReplayOperator(Actor):
                 return "cancelled"
         return ""
 
-    async def _insist(self, call: Callable[[], Awaitable[_T]]) -> _T:
+    async def _insist[T](self, call: Callable[[], Awaitable[T]]) -> T:
         """Repeat a call until it succeeds. After the last fault it has to succeed in time."""
         while True:
             try:

@@ -13,13 +13,11 @@ from concurrent.futures import Executor, Future
 from contextlib import contextmanager
 from functools import partial
 from itertools import islice, takewhile
-from typing import Any, TypeVar
+from typing import Any
 
 from holdfast.chaos.sim.environment.world import NodeClock, World
 from holdfast.storage.memory_store import _MemoryWriter, _View
 from holdfast.storage.port import WHOLE, Place, Table
-
-_T = TypeVar("_T")
 
 #: One read takes this many seconds, and a load makes this many reads side by side, as on a cloud volume.
 _READ_S, _READS_AT_ONCE = 0.001, 16
@@ -79,9 +77,9 @@ class ColdDisk(Executor):
         finally:
             asyncio._set_running_loop(loop)
 
-    def submit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
+    def submit[T](self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         """Run a function now, and complete its future once the disk would have answered."""
-        future: Future[_T] = Future()
+        future: Future[T] = Future()
         future.set_running_or_notify_cancel()
         ends: list[Callable[[], None]] = []
 

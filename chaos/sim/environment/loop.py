@@ -6,17 +6,14 @@ import asyncio
 import sys
 import threading
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from concurrent.futures import Executor
 from contextvars import Context, copy_context
-from typing import Any, NoReturn, TypeVar, TypeVarTuple, Unpack
+from typing import Any, NoReturn
 from weakref import WeakKeyDictionary
 
 from holdfast.chaos.sim.environment.cold_disk import ColdDisk
 from holdfast.chaos.sim.environment.world import Entry, NodeClock, World
-
-_T = TypeVar("_T")
-_Ts = TypeVarTuple("_Ts")
 
 #: Callbacks in one moment beyond which somebody runs in circles.
 MAX_PER_MOMENT = 200_000
@@ -230,8 +227,8 @@ class SimLoop(asyncio.AbstractEventLoop):
     def time(self) -> float:
         return self._world.now if self._clock is None else self._clock.monotonic()
 
-    def call_soon(
-        self, callback: Callable[[Unpack[_Ts]], object], *args: *_Ts, context: Context | None = None
+    def call_soon[*Ts](
+        self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
         handle = Handle(callback, args, copy_context() if context is None else context)
         if not self.dead:
@@ -240,19 +237,19 @@ class SimLoop(asyncio.AbstractEventLoop):
                 self._loops.activate(self)
         return handle
 
-    def call_soon_threadsafe(
-        self, callback: Callable[[Unpack[_Ts]], object], *args: *_Ts, context: Context | None = None
+    def call_soon_threadsafe[*Ts](
+        self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
         # A real thread, such as a client's watch for blocked loops, would make a run depend on real time.
         if threading.get_ident() != self._thread:
             raise RuntimeError("a simulated loop is closed to other threads")
         return self.call_soon(callback, *args, context=context)
 
-    def call_at(
+    def call_at[*Ts](
         self,
         when: float,
-        callback: Callable[[Unpack[_Ts]], object],
-        *args: *_Ts,
+        callback: Callable[[*Ts], object],
+        *args: *Ts,
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
         timer = Timer(callback, args, copy_context() if context is None else context, when)
@@ -261,11 +258,11 @@ class SimLoop(asyncio.AbstractEventLoop):
             timer.entry = self._world.at(at, lambda: self._due(timer), self._source)
         return timer
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
-        callback: Callable[[Unpack[_Ts]], object],
-        *args: *_Ts,
+        callback: Callable[[*Ts], object],
+        *args: *Ts,
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
         return self.call_at(self.time() + delay, callback, *args, context=context)
@@ -283,25 +280,28 @@ class SimLoop(asyncio.AbstractEventLoop):
     def create_future(self) -> asyncio.Future[Any]:
         return asyncio.Future(loop=self)
 
-    def create_task(
+    def create_task[T](
         self,
-        coro: Generator[Any, None, _T] | Coroutine[Any, Any, _T],
+        coro: Coroutine[Any, Any, T],
         *,
         name: str | None = None,
         context: Context | None = None,
-    ) -> asyncio.Task[_T]:
+        eager_start: bool | None = None,
+    ) -> asyncio.Task[T]:
         self._tasks_made += 1
-        task = asyncio.Task(coro, loop=self, name=name or self.name, context=context)
+        task = asyncio.Task(
+            coro, loop=self, name=name or self.name, context=context, eager_start=bool(eager_start)
+        )
         self._ages[task] = self._tasks_made
         return task
 
-    def run_in_executor(
-        self, executor: Executor | None, func: Callable[[Unpack[_Ts]], _T], *args: *_Ts
-    ) -> asyncio.Future[_T]:
+    def run_in_executor[T, *Ts](
+        self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
+    ) -> asyncio.Future[T]:
         """Inline: threads have no place in virtual time."""
         if self.disk is not None:
             return asyncio.wrap_future(self.disk.submit(func, *args), loop=self)
-        future: asyncio.Future[_T] = self.create_future()
+        future: asyncio.Future[T] = self.create_future()
         try:
             future.set_result(func(*args))
         except Exception as error:  # noqa: BLE001  (handed on by the future)
@@ -357,7 +357,7 @@ class SimLoop(asyncio.AbstractEventLoop):
 
         self.create_task(close())
 
-    def run(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start work on this loop from outside of it."""
         return self.create_task(work)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from holdfast.chaos.restored_clients import RestoredClients
 from holdfast.chaos.sim.cluster import Divergence
@@ -15,7 +14,6 @@ from holdfast.cluster.configuration import Member
 from holdfast.cluster.recovery import recover
 from holdfast.storage.port import Table
 
-_T = TypeVar("_T")
 #: A publish outlasts the restore, and a connection that broke without notice.
 CLIENT_OPTIONS = ClientOptions(trace_context=False, delivery_timeout=90.0)
 
@@ -90,11 +88,11 @@ class Restores(Scenario):
         self.cluster.founders = [node_id]
         self.cluster.start(node_id)
 
-    def _operate(self, endpoints: list[str], work: Callable[[Client], Awaitable[_T]]) -> _T:
+    def _operate[T](self, endpoints: list[str], work: Callable[[Client], Awaitable[T]]) -> T:
         """Run an operator's program, and the cluster until that returns."""
         process = self.front.process("operator")
 
-        async def program() -> _T:
+        async def program() -> T:
             async with process.client(CLIENT_OPTIONS, endpoints=endpoints) as bus:
                 return await work(bus)
 

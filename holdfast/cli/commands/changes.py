@@ -42,8 +42,10 @@ def changes(
     shown = found[:limit]
     repairs = session.call(lambda bus: repairs_of(bus, shown))
     return Result(
-        {"changes": list(map(_as_dict, shown, repairs))},
-        map(_lines, shown, repairs) if shown else Note(f"no changes{f' of {name}' if name else ''}{_EMPTY}"),
+        {"changes": list(map(_as_dict, shown, repairs, strict=False))},
+        map(_lines, shown, repairs, strict=False)
+        if shown
+        else Note(f"no changes{f' of {name}' if name else ''}{_EMPTY}"),
         notes=["there are older changes; a higher --limit shows them"] if found[limit:] else [],
     )
 

@@ -189,7 +189,7 @@ async def _warn_of_unmoved_groups(bus: Client, topic: str) -> None:
     try:
         new = (await find_route(bus, topic)).to
         groups = await unmoved_groups(bus, topic)
-    except (FailedPreconditionError, PermissionDeniedError, UnknownTopicError):
+    except FailedPreconditionError, PermissionDeniedError, UnknownTopicError:
         return  # No repartitioning is visible. The deletion itself reports a missing topic or grant.
     if groups:
         note(

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from inspect import Parameter, Signature, signature
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import typer
 from typer.core import TyperCommand
@@ -17,7 +17,6 @@ from holdfast.cli.output.results import Result, output_format
 if TYPE_CHECKING:
     from holdfast import Client
 
-T = TypeVar("T")
 _Function = Callable[..., Result | None]
 
 
@@ -31,13 +30,13 @@ class Session:
     endpoints: str
     timeout: float
 
-    def call(self, work: Callable[[Client], Awaitable[T]]) -> T:
+    def call[T](self, work: Callable[[Client], Awaitable[T]]) -> T:
         """Run ``work`` with a connected client, and return its result."""
         from holdfast.cli.framework.session import with_client
 
         return with_client(self.endpoints, work)
 
-    def call_unopened(self, work: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    def call_unopened[T](self, work: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
         """Run ``work`` with a client that has not looked for a leader, for calls that ask every broker."""
         from holdfast.cli.framework.session import with_unopened_client
 

@@ -8,9 +8,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from itertools import compress, repeat
 from operator import ne
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, cast
-
-from typing_extensions import TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, cast
 
 from holdfast.client.model import trace_headers as tracing
 from holdfast.client.model.bookmark import Bookmark, BookmarkAfter, no_bookmark
@@ -27,7 +25,6 @@ if TYPE_CHECKING:
     from holdfast.client.model.backlog import BacklogLimit, GroupBacklog
     from holdfast.records import DecodedBatch
 
-_T = TypeVar("_T")
 
 # -- publishing ------------------------------------------------------------------
 
@@ -88,10 +85,7 @@ class Settler(Acknowledger, Protocol):
     def extend(self, record: Record, seconds: Duration) -> Awaitable[None]: ...
 
 
-Payload_co = TypeVar("Payload_co", default=Any, covariant=True)
-
-
-class Record(NamedTuple, Generic[Payload_co]):
+class Record[Payload = Any](NamedTuple):
     """Holds one record as it was read.
 
     Attributes:
@@ -135,7 +129,7 @@ class Record(NamedTuple, Generic[Payload_co]):
         raise no_bookmark()
 
     @property
-    def payload(self) -> Payload_co:
+    def payload(self) -> Payload:
         """Return the value, decoded into the type that was given as ``replay(..., payload=)``.
 
         Raises:
@@ -409,7 +403,7 @@ class Batch:
             return
         times, pick, first = self.append_times_us, self._pick, 0
         base_offset = self.offsets[0] - pick[0]
-        for end in (*compress(range(1, len(times)), map(ne, times, times[1:])), len(times)):
+        for end in (*compress(range(1, len(times)), map(ne, times, times[1:], strict=False)), len(times)):
             part = Batch(
                 self.topic, self.partition, base_offset, times[first], self._columns, pick[first:end]
             )
@@ -423,7 +417,7 @@ class Batch:
         where = f"{self.topic}[{self.partition}]@{self.first_offset}..{self.last_offset}"
         return f"Batch({where}, {len(self)} records)"
 
-    def _picked(self, column: list[_T]) -> list[_T]:
+    def _picked[T](self, column: list[T]) -> list[T]:
         pick = self._pick
         if isinstance(pick, range):
             return column if len(pick) == len(column) else column[pick.start : pick.stop]

@@ -276,7 +276,7 @@ async def _certificate(address: str) -> x509.Certificate | None:
         socket: Any = writer.get_extra_info("ssl_object")
         writer.transport.abort()
         return x509.load_der_x509_certificate(socket.getpeercert(binary_form=True))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 
@@ -294,7 +294,7 @@ def _load(path: Path) -> list[x509.Certificate]:
 
     try:
         return x509.load_pem_x509_certificates(path.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
 
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Backend", "publish", "publish_many", "resend", "subscriber"]
 
-bus: "SyncClient"
+bus: SyncClient
 
 # Type checkers would accept any misspelled name of a module that has `__getattr__`.
 if not TYPE_CHECKING:

@@ -58,7 +58,7 @@ class Everything:
 
 @dataclass
 class Tree:
-    children: "list[Tree]"
+    children: list[Tree]
 
 
 @pytest.fixture(scope="module")
@@ -326,7 +326,7 @@ def test_parquet_holds_the_replay_in_bounded_row_groups(bus, topic, endpoint, tm
 
     monkeypatch.setitem(sys.modules, "pyarrow.parquet", None)
     assert run([*export, "--format", "parquet", "-f", str(tmp_path / "c.parquet")]) == 1
-    assert 'pip install "pyarrow>=21" [FAILED_PRECONDITION]' in capsys.readouterr().err
+    assert 'pip install "pyarrow>=26" [FAILED_PRECONDITION]' in capsys.readouterr().err
     assert not (tmp_path / "c.parquet").exists()
 
 

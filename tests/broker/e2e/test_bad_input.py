@@ -396,7 +396,7 @@ async def throw(address: str, seed: int) -> None:
             if rng.random() < 0.3:
                 async with asyncio.timeout(0.05):
                     await reader.read(100)
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             pass
         finally:
             writer.close()

@@ -238,7 +238,7 @@ def test_a_broker_warns_and_works_without_the_private_method_of_grpcio(tmp_path:
     command = [sys.executable, "-c", program, "listen=127.0.0.1:0", f"data_dir={tmp_path}", "log.format=json"]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         try:
-            assert "use grpcio 1.85 or later" in process.stderr.readline()
+            assert "use an earlier grpcio" in process.stderr.readline()
             with holdfast.connect_sync(json.loads(process.stderr.readline())["client_address"]) as bus:
                 bus.create_topic("t")
                 bus.publish("t", b"served")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import pytest
 
@@ -30,8 +29,6 @@ NODES = ("n1", "n2", "n3")
 VALUES = ["feed0:1:", "feed0:13:", "feed0:15:", "feed0:9:", "feed0:13:"]
 COPY = 4
 WORKERS = {"v": 7, "w": 8}
-
-E = TypeVar("E", Handed, Told)
 
 
 class Run:

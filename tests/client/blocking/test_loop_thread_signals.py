@@ -28,7 +28,6 @@ def test_a_signal_that_does_not_wake_the_main_thread_is_handled_during_a_call():
 
 
 def test_work_that_is_interrupted_before_it_begins_causes_no_warning(recwarn):
-    """Python 3.11 always begins the work first, so only a newer Python can fail here."""
     gc.collect()
     recwarn.clear()
     thread, interrupted = LoopThread(), threading.Event()

@@ -434,11 +434,9 @@ asyncio.run(main())
 @pytest.mark.release
 @pytest.mark.skipif(sys.platform != "linux", reason="the threads of gRPC are found in /proc")
 @pytest.mark.parametrize("calling", [False, True])
-def test_with_an_old_grpcio_only_a_child_forked_during_a_call_is_refused(program: Program, calling) -> None:
-    """All releases skip the same fork handlers during a call, so the test pretends that this one is old."""
+def test_a_child_works_beside_the_channel_of_another_library(program: Program, calling) -> None:
+    """gRPC skips some of its fork handlers during a call."""
     done = program(f"""{FORK_AND_CALL}
-from holdfast.client.process import grpc_core
-grpc_core._NEEDS_ALL_HANDLERS, grpc_core._NAMING_SECONDS = True, 2
 other = grpc.insecure_channel("127.0.0.1:1")
 if {calling}:
     call = other.unary_unary("/a/b")
@@ -448,8 +446,7 @@ if {calling}:
 print(status(fork()), flush=True)
 os._exit(0)
 """)
-    assert done.stdout.endswith("1\n" if calling else "0\n"), done.stderr
-    assert ("older than 1.80" in done.stdout) == calling
+    assert done.stdout.endswith("0\n"), done.stderr
 
 
 def test_importing_holdfast_alone_leaves_grpcio_unchanged(program: Program) -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from holdfast.cluster import commands
 from holdfast.cluster.engine import Engine
@@ -30,7 +29,6 @@ from .stock import Clock
 
 Frame = peer_pb2.PeerFrame
 PREFIX = b"test"
-AnyStore = TypeVar("AnyStore", bound=MemoryStore)
 
 
 class WallClock:
@@ -87,7 +85,7 @@ class ListMachine:
         return
 
 
-def voter_store(store: AnyStore) -> AnyStore:
+def voter_store[AnyStore: MemoryStore](store: AnyStore) -> AnyStore:
     """Make an empty store that of a node known to have no past: it votes at once."""
     rejoin_state.write(store.writer(), Membership.JOINED)
     store.commit()

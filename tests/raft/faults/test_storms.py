@@ -32,6 +32,6 @@ def test_a_planted_bug_is_found(cure: str) -> None:
     for seed in range(40):
         try:
             Storm(seed, 3, cures).blow()
-        except (Divergence, AssertionError, HoldfastError):
+        except Divergence, AssertionError, HoldfastError:
             return
     pytest.fail(f"40 storms did not notice that {cure} is off")

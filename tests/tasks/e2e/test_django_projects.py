@@ -59,19 +59,13 @@ def test_the_project_passes_its_own_tests(database):
 
 
 @pytest.fixture(scope="module")
-def python_with_django_6(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("django6")
-    python = sys.executable if sys.version_info >= (3, 12) else shutil.which("python3.12")
-    if shutil.which("micromamba") and sys.version_info < (3, 12):
-        run("micromamba", "create", "-qy", "-p", folder / "conda", "-c", "conda-forge", "python=3.12")
-        python = folder / "conda/bin/python"
-    if python is None:
-        pytest.skip("Django 6 needs Python 3.12: install it, or micromamba")
-    run(python, "-m", "venv", folder / "venv")
+def python_with_django_5(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("django5")
+    run(sys.executable, "-m", "venv", folder / "venv")
     python, root = folder / "venv/bin/python", HERE.parents[2]
     # A build leaves files beside its sources, so it gets a copy.
     shutil.copytree(root, folder / "source", symlinks=True, ignore=shutil.ignore_patterns(".*", "tests"))
-    packages = (f"{folder}/source[django,postgres]", "django>=6", "pytest-django", "django-tenants")
+    packages = (f"{folder}/source[django,postgres]", "django<6", "pytest-django", "django-tenants")
     run(python, "-m", "pip", "install", *packages)
     return python
 
@@ -79,15 +73,15 @@ def python_with_django_6(tmp_path_factory):
 @pytest.mark.release
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("database", ["postgresql", "sqlite"], indirect=True)
-def test_the_project_passes_its_own_tests_with_django_6(python_with_django_6, database):
-    run(python_with_django_6, *CASES)
+def test_the_project_passes_its_own_tests_with_django_5(python_with_django_5, database):
+    run(python_with_django_5, *CASES)
 
 
 @pytest.mark.release
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("database", ["postgresql"], indirect=True)
-def test_the_recipe_for_django_tenants_works(python_with_django_6, database):
-    run(python_with_django_6, *PYTEST, "--ds", "tenants.settings", "tenants/cases.py")
+def test_the_recipe_for_django_tenants_works(python_with_django_5, database):
+    run(python_with_django_5, *PYTEST, "--ds", "tenants.settings", "tenants/cases.py")
 
 
 @pytest.mark.release

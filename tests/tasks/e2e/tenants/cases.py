@@ -1,4 +1,4 @@
-"""Runs the guide's recipe for django-tenants, which only the environment with Django 6 has."""
+"""Runs the guide's recipe for django-tenants, which only the environment with Django 5 has."""
 
 from django.core import checks
 from django.db import connection
