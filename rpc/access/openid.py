@@ -172,7 +172,7 @@ class Issuer:
     def _find(self, kid: str) -> Any:
         keys = [] if self._keys is None else self._keys.keys
         # A token needs no key id if its issuer has only one key.
-        return next((each.key for each in keys if each.key_id == kid or (not kid and len(keys) == 1)), None)
+        return next((each for each in keys if each.key_id == kid or (not kid and len(keys) == 1)), None)
 
     def _start_fetch(self) -> bool:
         """Start to fetch the keys unless a fetch is in flight or has just ended; tell whether one started."""

@@ -60,7 +60,7 @@ class Accounts:
     def sign(self, kid: str = "a", algorithm: str = "ES256", **claims: Any) -> str:
         told = {"iss": URL, "aud": "holdfast-prod", "exp": time.time() + 60, "email": "ada@example.com"}
         told = {key: value for key, value in (told | claims).items() if value is not None}
-        return jwt.encode(told, self.secrets[kid], algorithm, headers={"kid": kid})
+        return jwt.encode(told, jwt.Key.load(self.secrets[kid], algorithm), algorithm, headers={"kid": kid})
 
 
 @pytest.fixture
@@ -106,7 +106,9 @@ async def test_foreign_keys_and_other_algorithms_are_refused(accounts: Accounts)
         await issuer.identify(stranger.sign())
     claims = {"iss": URL, "aud": "holdfast-prod", "exp": time.time() + 60, "email": "root"}
     for other in (
-        jwt.encode(claims, "a secret that two programs share", "HS256", headers={"kid": "a"}),
+        jwt.encode(
+            claims, jwt.Key.load("a secret that two programs share", "HS256"), "HS256", headers={"kid": "a"}
+        ),
         jwt.encode(claims, None, "none", headers={"kid": "a"}),
         "hello",
         "a.b.c",
