@@ -239,4 +239,5 @@ def test_a_flask_application_factory(engine, monkeypatch):
         test.advance(10)
     with page.app.app_context():
         assert Invoice.query.count() == 1
+        db.session.close()
         db.engine.dispose()
