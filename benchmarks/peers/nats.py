@@ -19,7 +19,7 @@ from benchmarks.peers import system
 from benchmarks.peers.nats_client import Client, stream_name
 from benchmarks.peers.processes import Process, free_ports, until
 
-INSTALL = "go install github.com/nats-io/nats-server/v2@v2.15.2"
+INSTALL = "go install github.com/nats-io/nats-server/v2@v2.15.4"
 _NODES = 3
 
 
