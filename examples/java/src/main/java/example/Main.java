@@ -14,15 +14,11 @@ import java.util.concurrent.CompletableFuture;
  * <p>This file stands for your application. It follows the contract in
  * docs/reference/conformance.md.
  */
-public final class Main {
-  private Main() {}
-
-  public static void main(String[] args) throws IOException, InterruptedException {
+final class Main {
+  void main() throws IOException, InterruptedException {
     var bus = new Bus(new Connection());
     String topic = System.getenv("TOPIC");
-    var publisher = new Thread(() -> publishLines(bus, topic));
-    publisher.setDaemon(true);
-    publisher.start();
+    Thread.startVirtualThread(() -> publishLines(bus, topic));
 
     // After SIGTERM, the JVM ends when its hooks have ended. So the hook waits for the consumer.
     var stopping = new CompletableFuture<Void>();
