@@ -1,14 +1,14 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { CallOptions, requestCallback, ServiceError } from '@grpc/grpc-js';
-import { type Connection, retriable } from './connection.js';
-import type { EventBusClient } from './generated/holdfast/v1/EventBus.js';
-import type { FailedRecordInput } from './generated/holdfast/v1/FailedRecord.js';
-import type { GroupDefinitionInput } from './generated/holdfast/v1/GroupDefinition.js';
-import type { ReceiveResponse } from './generated/holdfast/v1/ReceiveResponse.js';
-import type { Record, RecordInput } from './generated/holdfast/v1/Record.js';
-import type { SettleRequestInput } from './generated/holdfast/v1/SettleRequest.js';
-import type { SettleResponse } from './generated/holdfast/v1/SettleResponse.js';
+import { type Connection, retriable } from './connection.ts';
+import type { EventBusClient } from './generated/holdfast/v1/EventBus.ts';
+import type { FailedRecordInput } from './generated/holdfast/v1/FailedRecord.ts';
+import type { GroupDefinitionInput } from './generated/holdfast/v1/GroupDefinition.ts';
+import type { ReceiveResponse } from './generated/holdfast/v1/ReceiveResponse.ts';
+import type { Record, RecordInput } from './generated/holdfast/v1/Record.ts';
+import type { SettleRequestInput } from './generated/holdfast/v1/SettleRequest.ts';
+import type { SettleResponse } from './generated/holdfast/v1/SettleResponse.ts';
 
 /**
  * Handles one record. If it throws, the group retries the record.
@@ -18,7 +18,11 @@ export type Handler = (record: Record, replay: string) => Promise<void>;
 type Send<R> = (stub: EventBusClient, options: CallOptions, done: requestCallback<R>) => void;
 
 export class Bus {
-  constructor(private readonly connection: Connection) {}
+  readonly #connection: Connection;
+
+  constructor(connection: Connection) {
+    this.#connection = connection;
+  }
 
   /** Stores a record once, however often it is sent with the same id. */
   async publish(topic: string, id: string, record: RecordInput): Promise<void> {
@@ -77,7 +81,7 @@ export class Bus {
 
   /** Makes up to 30 attempts. Each has a deadline and another channel, so a frozen broker costs 3 seconds. */
   private async call<R>(send: Send<R>): Promise<R> {
-    for (let attempt = 1, stub = this.connection.stub(); ; attempt++, stub = this.connection.stub(stub)) {
+    for (let attempt = 1, stub = this.#connection.stub(); ; attempt++, stub = this.#connection.stub(stub)) {
       try {
         return await new Promise<R>((resolve, reject) => {
           send(stub, { deadline: Date.now() + 3000 }, (error, it) => (error ? reject(error) : resolve(it!)));

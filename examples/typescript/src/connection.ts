@@ -1,14 +1,13 @@
 import { readFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
-import { fileURLToPath } from 'node:url';
 import * as grpc from '@grpc/grpc-js';
 import { loadSync, type MessageTypeDefinition } from '@grpc/proto-loader';
-import type { ProtoGrpcType } from './generated/bus.js';
-import type { EventBusClient } from './generated/holdfast/v1/EventBus.js';
+import type { ProtoGrpcType } from './generated/bus.ts';
+import type { EventBusClient } from './generated/holdfast/v1/EventBus.ts';
 
 // These options must match those of the script "generate" in package.json.
 const proto = loadSync(['holdfast/v1/bus.proto', 'google/rpc/status.proto', 'google/rpc/error_details.proto'], {
-  includeDirs: [fileURLToPath(new URL('../../../proto', import.meta.url))],
+  includeDirs: [`${import.meta.dirname}/../../../proto`],
   longs: Number,
   enums: String,
   defaults: true,

@@ -3,8 +3,8 @@
 // This file stands for your application. It follows the contract in docs/reference/conformance.md.
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Bus, type Handler } from './bus.js';
-import { Connection } from './connection.js';
+import { Bus, type Handler } from './bus.ts';
+import { Connection } from './connection.ts';
 
 /** Sleeps and fails as the value "ID:MILLISECONDS:FAILURES" says. */
 const handle: Handler = async ({ value, attempts }, replay) => {
