@@ -3,7 +3,9 @@
 'use strict';
 
 const fs = require('fs');
+const { isIP } = require('net');
 const path = require('path');
+const { checkServerIdentity } = require('tls');
 const grpc = require('@grpc/grpc-js');
 const protoLoader = require('@grpc/proto-loader');
 
@@ -21,10 +23,11 @@ function retriable(error) {
   return !fromBroker || all('RetryInfo').length > 0;
 }
 
-function credentials({ HOLDFAST_CA, HOLDFAST_CERT, HOLDFAST_KEY, HOLDFAST_TOKEN_FILE } = process.env) {
+function credentials(verify) {
+  const { HOLDFAST_CA, HOLDFAST_CERT, HOLDFAST_KEY, HOLDFAST_TOKEN_FILE } = process.env;
   if (!HOLDFAST_CA) return grpc.credentials.createInsecure();
   const read = (file) => (file ? fs.readFileSync(file) : null);
-  const tls = grpc.credentials.createSsl(read(HOLDFAST_CA), read(HOLDFAST_KEY), read(HOLDFAST_CERT));
+  const tls = grpc.credentials.createSsl(read(HOLDFAST_CA), read(HOLDFAST_KEY), read(HOLDFAST_CERT), verify);
   if (!HOLDFAST_TOKEN_FILE) return tls;
   // Asked for each call, so that a token that is renewed in its file counts at once.
   const token = grpc.credentials.createFromMetadataGenerator((_, done) => {
@@ -35,15 +38,28 @@ function credentials({ HOLDFAST_CA, HOLDFAST_CERT, HOLDFAST_KEY, HOLDFAST_TOKEN_
   return grpc.credentials.combineChannelCredentials(tls, token);
 }
 
-// Makes a gRPC target of one address, or of several IPv4 addresses with commas: gRPC uses the first that answers.
-const target = (addresses) => (addresses.includes(',') ? `ipv4:${addresses}` : addresses);
+// Returns a stub for one address, or for several IPv4 addresses with commas: gRPC uses the first that answers.
+function connect(Service, addresses, options) {
+  const hosts = addresses.split(',').map((address) => address.replace(/^\[|\]?:\d+$/g, ''));
+  const target = hosts.length > 1 ? `ipv4:${addresses}` : addresses;
+  if (!hosts.every(isIP)) return new Service(target, credentials(), options);
+  // grpc-js sends the host as the TLS server name, but Node.js refuses an IP address there.
+  // So send a placeholder, and check that the certificate has one of the addresses.
+  const verify = {
+    checkServerIdentity(_, certificate) {
+      const errors = hosts.map((host) => checkServerIdentity(host, certificate));
+      return errors.every(Boolean) ? errors[0] : undefined;
+    },
+  };
+  return new Service(target, credentials(verify), { ...options, 'grpc.ssl_target_name_override': 'holdfast.invalid' });
+}
 
 // Returns a function that opens a new connection to the next of these addresses, also behind a load balancer.
 function inTurn(Service, addresses) {
   const list = addresses.split(',');
   const options = { 'grpc.use_local_subchannel_pool': 1, 'grpc.max_receive_message_length': 64 << 20 };
   let opened = 0;
-  return () => new Service(list[opened++ % list.length], credentials(), options);
+  return () => connect(Service, list[opened++ % list.length], options);
 }
 
 // Channel options that end a connection to a frozen broker after 15 seconds.
@@ -66,4 +82,4 @@ const retries = {
   }),
 };
 
-module.exports = { credentials, inTurn, keepalives, retriable, retries, target };
+module.exports = { connect, inTurn, keepalives, retriable, retries };

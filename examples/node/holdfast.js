@@ -10,7 +10,7 @@
 const path = require('path');
 const grpc = require('@grpc/grpc-js');
 const protoLoader = require('@grpc/proto-loader');
-const { credentials, inTurn, keepalives } = require('./connect');
+const { connect, inTurn, keepalives } = require('./connect');
 const { Member } = require('./member');
 
 const protos = path.join(__dirname, '..', '..', 'proto');
@@ -120,8 +120,7 @@ function replay(bus, topic) {
 }
 
 async function main([address, topic, group, count]) {
-  const connect = (Service) => new Service(address, credentials(), keepalives);
-  const [bus, topics, cluster] = [EventBus, Topics, Cluster].map(connect);
+  const [bus, topics, cluster] = [EventBus, Topics, Cluster].map((Service) => connect(Service, address, keepalives));
   await call(topics, 'CreateTopic', { name: topic, partitions: 3, if_not_exists: true });
   const acks = await publish(bus, topic, Number(count));
   const consumed = await consume(bus, topic, group, Number(count));

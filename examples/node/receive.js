@@ -10,7 +10,7 @@ const path = require('path');
 const { promisify } = require('util');
 const grpc = require('@grpc/grpc-js');
 const protoLoader = require('@grpc/proto-loader');
-const { credentials, retries, target } = require('./connect');
+const { connect, retries } = require('./connect');
 
 const proto = protoLoader.loadSync('holdfast/v1/bus.proto', {
   includeDirs: [path.join(__dirname, '..', '..', 'proto')], keepCase: true, longs: Number, enums: String, defaults: true,
@@ -49,7 +49,7 @@ async function consume(bus, request) {
 }
 
 async function main([addresses, topic, group]) {
-  const bus = new EventBus(target(addresses), credentials(), retries);
+  const bus = connect(EventBus, addresses, retries);
   // By key, what fails holds up nothing but later records of its key. The second try follows at once.
   const definition = { topics: [topic], ordering: 'ORDERING_KEY', retry: { initial_ms: 0 } };
   await consume(bus, { group, max_records: 100, wait_ms: 1000, definition });

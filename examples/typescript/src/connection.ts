@@ -1,5 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
+import { isIP } from 'node:net';
+import { checkServerIdentity } from 'node:tls';
 import * as grpc from '@grpc/grpc-js';
 import { loadSync, type MessageTypeDefinition } from '@grpc/proto-loader';
 import type { ProtoGrpcType } from './generated/bus.ts';
@@ -30,7 +32,7 @@ export function retriable(error: grpc.ServiceError): boolean {
 /** Keeps a channel to one broker at a time. */
 export class Connection {
   readonly #addresses: string[];
-  readonly #credentials: grpc.ChannelCredentials;
+  readonly #credentials: (verify?: grpc.VerifyOptions) => grpc.ChannelCredentials;
   #stub?: EventBusClient;
   #opened = 0;
 
@@ -40,23 +42,39 @@ export class Connection {
       throw new Error('HOLDFAST_CA is set, so set HOLDFAST_TOKEN_FILE too');
     }
     this.#addresses = HOLDFAST_ENDPOINTS.split(',');
-    this.#credentials = HOLDFAST_CA
-      ? grpc.credentials.createSsl(readFileSync(HOLDFAST_CA)).compose(tokenFile(HOLDFAST_TOKEN_FILE))
-      : grpc.credentials.createInsecure();
+    const ca = HOLDFAST_CA && readFileSync(HOLDFAST_CA);
+    this.#credentials = ca
+      ? (verify) => grpc.credentials.createSsl(ca, null, null, verify).compose(tokenFile(HOLDFAST_TOKEN_FILE))
+      : grpc.credentials.createInsecure;
   }
 
   /** Returns the current stub. If that is the failed one, opens a new channel to the next address. */
   stub(failed?: EventBusClient): EventBusClient {
     if (!this.#stub || this.#stub === failed) {
       failed?.close();
-      const address = this.#addresses[this.#opened++ % this.#addresses.length];
-      this.#stub = new EventBus(address.trim(), this.#credentials, {
+      const address = this.#addresses[this.#opened++ % this.#addresses.length].trim();
+      const { options, verify } = serverName(address);
+      this.#stub = new EventBus(address, this.#credentials(verify), {
+        ...options,
         'grpc.use_local_subchannel_pool': 1, // Otherwise the new channel can reuse the old connection.
         'grpc.max_receive_message_length': 64 << 20,
       });
     }
     return this.#stub;
   }
+}
+
+/**
+ * grpc-js sends the host as the TLS server name, but Node.js refuses an IP address there.
+ * So this sends a placeholder in that case, and checks the certificate against the address.
+ */
+function serverName(address: string): { options?: grpc.ChannelOptions; verify?: grpc.VerifyOptions } {
+  const host = address.replace(/^\[|\]?:\d+$/g, '');
+  if (!isIP(host)) return {};
+  return {
+    options: { 'grpc.ssl_target_name_override': 'holdfast.invalid' },
+    verify: { checkServerIdentity: (_, certificate) => checkServerIdentity(host, certificate) },
+  };
 }
 
 /** Reads the token for each call, so that a renewed token takes effect at once. */
