@@ -21,7 +21,7 @@
     <dependency><!-- the server logs through SLF4J 1.7 and brings no backend for it -->
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-slf4j-impl</artifactId>
-      <version>2.25.5</version>
+      <version>2.26.1</version>
     </dependency>
   </dependencies>
 </project>
