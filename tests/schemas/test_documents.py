@@ -318,3 +318,13 @@ def test_a_tagged_union_cannot_read_values_that_may_lack_its_tag():
     for old in (a, {"anyOf": [a, b]}, {"type": "object", "properties": {}}):
         assert not can_read(union, to_text(old))
     assert can_read(union, to_text(a | {"required": ["type"]}))
+
+
+@pytest.mark.parametrize(
+    ("kind", "midnight", "hour_24"),
+    [("date-time", b'"2400-01-24T00:24:00Z"', b'"2026-01-02T24:00:00Z"'), ("time", b'"00:24"', b'"24:00"')],
+)
+def test_a_format_refuses_the_hour_24_which_readers_cannot_decode(kind, midnight, hour_24):
+    validator = Validator(to_text({"format": kind}))
+    assert validator.check(midnight) is None
+    assert validator.check(hour_24).rule == "format"
