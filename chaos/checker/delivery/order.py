@@ -183,7 +183,7 @@ class _KeyOrder:
     def _has_lost_ack(self, last: Handed, again: Handed) -> bool:
         """Tell whether the session that began a key's last record broke off before this one's ack counted."""
         session = self._flow.group.session(last)
-        if session.orderly or again.came < session.lost:
+        if not self._flow.group.collects_acks or session.orderly or again.came < session.lost:
             return False
         acks = [told for told in self._flow.stories[again.offset].told if told.at < again.came]
         is_collected = any(told.session == last.session and told.outcome == "ack" for told in acks)

@@ -196,6 +196,7 @@ class Group:
         dead_letters: topics for what is given up.
         flows: by topic, partition and number of the seek before.
         tenant_concurrency: the most that its definitions allow a key, where keys are tenants; 0: any number.
+        collects_acks: whether a definition lets members in a backlog collect their acks.
     """
 
     def __init__(self, name: str, definitions: list[GroupDefined], sessions: Sessions) -> None:
@@ -214,6 +215,7 @@ class Group:
         self.max_retrying = max(d.max_retrying for d in definitions)
         limits = [d.tenant_concurrency if d.fair_by == "key" else 0 for d in definitions]
         self.tenant_concurrency = max(limits) if all(limits) else 0
+        self.collects_acks = any(not (d.fair_by or d.max_lease_ms) for d in definitions)
         self.rejected_keys = frozenset(key for d in definitions for key in d.rejected_keys)
         self.sessions = sessions
         self.shapes: list[Reshaped] = []

@@ -34,11 +34,11 @@ KEY, PART, NONE = group("key"), group("partition"), group("none")
 A, B = joined("a1"), joined("b1")
 
 
-def repeats_a_key(*, orderly: bool = False, lost: bool = True) -> list[Event]:
+def repeats_a_key(*, orderly: bool = False, lost: bool = True, **options: object) -> list[Event]:
     """Let a member begin two records of a key and end, and let another member repeat both."""
     first = [A, B, handed(0, 2), told(0, 3, lost=lost), handed(1, 3), over("a1", 3.5, orderly=orderly)]
     again = [handed(0, 6, "b1"), told(0, 7, session="b1"), handed(1, 8, "b1"), told(1, 9, session="b1")]
-    return [KEY, *log("ab", "xx"), *first, *again]
+    return [group("key", **options), *log("ab", "xx"), *first, *again]
 
 
 BROKEN: dict[str, Broken] = {
@@ -154,6 +154,8 @@ BROKEN: dict[str, Broken] = {
         ],
     ),
     "a key goes back after an orderly stop": ("key-order", "under one leader", repeats_a_key(orderly=True)),
+    "a key goes back under max_lease": ("key-order", "under one leader", repeats_a_key(max_lease_ms=60_000)),
+    "a key goes back under fair_by": ("key-order", "under one leader", repeats_a_key(fair_by="key")),
     "a key goes back behind a confirmed ack": (
         "key-order handed-after-settled",
         "under one leader",
