@@ -38,6 +38,7 @@ def environment(broker: str) -> dict[str, str]:
     return inherited | {
         "PATH": f"{bin_dir}{os.pathsep}{inherited['PATH']}",
         "HOLDFAST_ENDPOINTS": broker,
-        "PYTHONWARNINGS": "error",
+        # Python warns of each fork beside a thread, and a synchronous client has one.
+        "PYTHONWARNINGS": "error,ignore:This process:DeprecationWarning",
         "PYTHONUNBUFFERED": "1",
     }
