@@ -75,7 +75,7 @@ def work_off(endpoint, tmp_path):
     return run
 
 
-@pytest.mark.release(but=["fork-sync"])
+@pytest.mark.release(but=["fork-sync", "fork-own-signals"])
 @pytest.mark.parametrize("client", ["sync", "async", "own-signals"])
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 def test_children_work_and_end_at_their_signals(work_off, method, client):
