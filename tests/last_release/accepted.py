@@ -10,6 +10,7 @@ class Accepted(NamedTuple):
 
     Attributes:
         kind: "addition" is for a test that lists all public names, and so fails on each new one.
+            "surroundings" is for a test that today's Python, libraries or Node.js break on that release too.
             "known fault" is for a test that fails only in some runs, and does so on the last release too.
         reason: what has changed. For a correction, these are words of exactly one step under "Before you
             upgrade" in the changelog. For a known fault, they are those of the manual.
@@ -17,7 +18,7 @@ class Accepted(NamedTuple):
         last_calls: the tests' functions with which the traceback must end, if the message alone is too wide.
     """
 
-    kind: Literal["wording", "correction", "addition", "known fault"]
+    kind: Literal["wording", "correction", "addition", "surroundings", "known fault"]
     reason: str
     message: str
     last_calls: tuple[str, ...] = ()
@@ -129,10 +130,6 @@ ACCEPTED |= {
         (f"{_BREAKER}[True]", "release 1.1 or earlier"),
     )
 }
-# This test runs test_deploys.py, which expects a warning that is now a refusal, and a hint about 0.5.
-ACCEPTED["tests/schemas/test_lowest_pydantic.py::test_the_laws_hold_under_the_lowest_pydantic"] = Accepted(
-    "correction", "refuse such an object", "deploys.py"
-)
 ACCEPTED["tests/filters/test_replay_filter.py::test_matches_keep_their_offsets_and_errors_are_logged"] = (
     Accepted("correction", "raises it after its last match", "may lack matches")
 )
@@ -141,7 +138,6 @@ ACCEPTED |= {
         "correction", "Two functions of one name are now refused", "two functions of the name"
     )
     for test in (
-        "test_handlers_from_one_definition_do_not_replace_each_other",
         "test_a_named_replay_sends_each_handler_only_its_own_topics[partition]",
         "test_a_named_replay_sends_each_handler_only_its_own_topics[none]",
     )
@@ -158,3 +154,32 @@ ACCEPTED |= {
         ),
     )
 }
+ACCEPTED |= {
+    test: Accepted("addition", "there are new errors of requests, and new results of repairs", message)
+    for test, message in (
+        (
+            "tests/docs/test_reasons.py::test_every_reason_is_listed_with_its_code_and_whether_to_retry",
+            "REPLY_GONE",
+        ),
+        (
+            "tests/client/test_public_names.py::test_the_package_exports_exactly_the_public_names",
+            "2 more items",
+        ),
+    )
+}
+ACCEPTED |= {
+    f"tests/client/e2e/{test}": Accepted(
+        "surroundings", "Node.js 26 refuses an IP address as a server's name", "ERR_INVALID_ARG_VALUE"
+    )
+    for test in (
+        "test_other_languages.py::test_the_node_client_authenticates_with_a_token",
+        "test_other_languages.py::test_plain_calls_carry_a_token[node]",
+        "test_services.py::test_the_service_passes_the_drill[typescript-secure-balancer]",
+    )
+}
+ACCEPTED["tests/schemas/test_lowest_pydantic.py::test_the_laws_hold_under_the_lowest_pydantic"] = Accepted(
+    "surroundings", "pydantic 2.7.4 has no build for this Python", "pydantic==2.7.4"
+)
+ACCEPTED["tests/tasks/test_task_framework.py::test_the_backend_names_the_version_that_it_needs"] = Accepted(
+    "surroundings", "Django 6 needs no django-tasks", "needs django-tasks 0.12"
+)

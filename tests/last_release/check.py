@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -20,6 +21,8 @@ _PRODUCT = ("holdfast", "chaos", "cluster", "rpc", "storage")
 #: The release's own fake broker acts as one of release 0.1, which today's client refuses.
 _FAKE_BROKER = "tests/support/fake_bus.py"
 _PLUGIN = "last_release_plugin"
+#: A test of the release leaves a connection open, and Python's warning would fail whichever test comes next.
+_QUIET = ("-W", "ignore:unclosed database:ResourceWarning")
 _FINISHED = (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.NO_TESTS_COLLECTED)
 
 #: Maps a test's ID to "passed", "skipped" or "failed", the message, and the functions that have failed.
@@ -35,12 +38,24 @@ def run(release: Path, tree: Path, arguments: Sequence[str]) -> Outcomes:
         (tree / name).symlink_to(ROOT / name)
     if (tree / _FAKE_BROKER).exists():
         shutil.copy(ROOT / _FAKE_BROKER, tree / _FAKE_BROKER)
+    if (settings := tree / "pyproject.toml").exists():
+        # mypy must read today's product with the syntax of the Python that runs it.
+        settings.write_text(re.sub(r"^python_version = .*\n", "", settings.read_text(), flags=re.MULTILINE))
     # The programs that tests start in other folders import the installed Holdfast.
     for folder in (tree, tree / "tests"):
         _require_todays_product(folder)
     shutil.copy(plugin.__file__, tree / f"{_PLUGIN}.py")
     (tree / plugin.CHOSEN_FILE).write_text(json.dumps(public_tests(release)))
-    command = [sys.executable, "-m", "pytest", "-p", _PLUGIN, "--continue-on-collection-errors", *arguments]
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-p",
+        _PLUGIN,
+        *_QUIET,
+        "--continue-on-collection-errors",
+        *arguments,
+    ]
     if (status := subprocess.call(command, cwd=tree)) not in _FINISHED:
         sys.exit(f"The release's tests did not finish: pytest exited with {status}.")
     return json.loads((tree / plugin.OUTCOMES_FILE).read_text())
