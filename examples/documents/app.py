@@ -31,5 +31,5 @@ class HandlerSession(db.session.session_factory.class_):  # type: ignore[misc, n
 
 
 with app.app_context():
-    session_options = db.session.session_factory.kw | {"bind": db.engine}
+    session_options: dict[str, Any] = db.session.session_factory.kw | {"bind": db.engine}
     database = Database(sessionmaker(class_=HandlerSession, **session_options), db.metadata)

@@ -183,3 +183,6 @@ ACCEPTED["tests/schemas/test_lowest_pydantic.py::test_the_laws_hold_under_the_lo
 ACCEPTED["tests/tasks/test_task_framework.py::test_the_backend_names_the_version_that_it_needs"] = Accepted(
     "surroundings", "Django 6 needs no django-tasks", "needs django-tasks 0.12"
 )
+ACCEPTED[
+    "tests/docs/test_documents_example.py::test_the_example_and_the_recipe_for_flask_pass_strict_mypy"
+] = Accepted("surroundings", "mypy 2.5 infers a narrower type for a union of dicts", 'to "sessionmaker"')
