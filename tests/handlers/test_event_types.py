@@ -339,11 +339,11 @@ Day, Night = Enum("Day", {"NOON": "noon"}), Enum("Night", {"LATE": "late"})
 
 
 class Tree(pydantic.BaseModel):
-    left: Tree | None
+    left: "Tree | None"  # noqa: UP037
 
 
 class Twin(pydantic.BaseModel):
-    left: Twin | None
+    left: "Twin | None"  # noqa: UP037
 
 
 @pytest.mark.parametrize(

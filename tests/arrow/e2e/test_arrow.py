@@ -58,7 +58,7 @@ class Everything:
 
 @dataclass
 class Tree:
-    children: list[Tree]
+    children: "list[Tree]"  # noqa: UP037
 
 
 @pytest.fixture(scope="module")
