@@ -60,7 +60,11 @@ def _remedy(error: lmdb.Error | OSError, folder: Path) -> str:
     # LMDB reports a write that a full disk cut short as an I/O error, so check the free space for EIO.
     if code in _NO_SPACE or (code == errno.EIO and _has_no_room(folder)):
         return "the disk is full: free space on it, and start this broker again"
-    return START_OVER if isinstance(error, DAMAGE) else "end the process and start again"
+    if isinstance(error, DAMAGE):
+        return START_OVER
+    restart = "end the process and start again"
+    # A damaged page can make each commit fail with an I/O error, just as a failing disk can.
+    return f"{restart}. If the error returns, {START_OVER}" if code == errno.EIO else restart
 
 
 def _has_no_room(folder: Path) -> bool:
@@ -395,7 +399,7 @@ class WriteSide:
             if self._staged and (_is_full(error) or getattr(error, "code", None) == errno.EIO):
                 raise StorageFullError(f"no space for the snapshot: {error}") from error
             # The process must end: the commit may not be on disk, and a second fsync may falsely succeed.
-            self.fail(f"a commit failed; {_remedy(error, self.environment.path)}: {error}")
+            self.fail(f"a commit failed: {error}; {_remedy(error, self.environment.path)}")
             raise StorageError(self._failed or "") from error
         self.commits += 1
         self._epoch += 1
@@ -425,7 +429,7 @@ class WriteSide:
             done = ahead.append(writer.changes.list)
         except OSError as error:
             # The process must end, as after a failed commit, because the record may or may not be on disk.
-            self.fail(f"writing ahead failed; {_remedy(error, self.environment.path)}: {error}")
+            self.fail(f"writing ahead failed: {error}; {_remedy(error, self.environment.path)}")
             raise StorageError(self._failed or "") from error
         if not done:
             self.commit()

@@ -329,6 +329,18 @@ def test_a_full_disk_during_a_log_flush_is_reported(
         store.persist()
 
 
+@pytest.mark.parametrize(("code", "may_be_damage"), [(errno.EIO, True), (errno.EROFS, False)])
+def test_only_an_io_error_advises_a_new_directory_if_it_returns(store, monkeypatch, code, may_be_damage):
+    def fail(fd):
+        raise OSError(code, "failed")
+
+    monkeypatch.setattr(write_ahead.os, "fdatasync", fail)
+    store.writer().put(T, b"k", b"v")
+    with pytest.raises(StorageError, match="end the process and start again") as caught:
+        store.persist()
+    assert ("empty its data directory" in str(caught.value)) == may_be_damage
+
+
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d"])
 VALUES = st.sampled_from([b"", b"1", b"v" * 3000])
 
