@@ -36,6 +36,9 @@ WITH_GRPCIO = [
     "tests/client/e2e/test_programs.py",
     "tests/handlers/e2e/test_child_processes.py",
 ]
+#: On a lost connection, pg8000's ``close`` leaves the socket's file object to the garbage collector. A socket
+#: that nobody has closed lacks the mark "[closed]", and still fails the tests.
+IGNORE_CLOSED_SOCKETS = "ignore:unclosed <socket.socket [closed]:ResourceWarning"
 #: These tests run again on the newest release of a package whose private or experimental parts we use.
 ON_THE_NEWEST = {
     "grpcio": WITH_GRPCIO,
@@ -44,7 +47,13 @@ ON_THE_NEWEST = {
     # If the driver's tests were not collected, pytest would fail for lack of a match.
     "asyncpg": ["tests/database", "-k", "asyncpg"],
     "psycopg2-binary": ["tests/database", "-k", "psycopg2"],
-    "pg8000 scramp asn1crypto python-dateutil six": ["tests/database", "-k", "pg8000"],
+    "pg8000 scramp asn1crypto python-dateutil six": [
+        "tests/database",
+        "-k",
+        "pg8000",
+        "-W",
+        IGNORE_CLOSED_SOCKETS,
+    ],
 }
 
 
