@@ -83,7 +83,8 @@ def test_a_leader_that_cannot_read_a_partition_stops_and_its_consumer_goes_on(ta
         stage.front.close()
 
 
-def test_a_waiting_receive_goes_on_at_another_broker_if_a_damaged_row_ends_its_group():
+@pytest.mark.parametrize("take", [by_stream, by_call])
+def test_a_waiting_consumer_goes_on_at_another_broker_if_a_damaged_row_ends_its_group(take):
     stage = Stage(level=LATEST)
     process = stage.program()
     damaged = stage.sim.leader()
@@ -92,7 +93,7 @@ def test_a_waiting_receive_goes_on_at_another_broker_if_a_damaged_row_ends_its_g
         async with process.client(OPTIONS) as bus:
             await bus.create_topic("t", partitions=1)
             await bus.create_group("g", GroupDefinition(topics=["t"], ordering="none"))
-            waiting = asyncio.create_task(by_call(bus))
+            waiting = asyncio.create_task(take(bus))
             await asyncio.sleep(1)
             damaged.store.commit()
             assert damaged.store.damage(Table.GROUPS, b"g", 1)

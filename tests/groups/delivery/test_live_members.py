@@ -17,7 +17,6 @@ from holdfast.cluster.results import AnyRows
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.common.feature_levels import FILTERS
 from holdfast.errors import NoLeaderError
-from holdfast.storage.damage import DamagedRowError
 from holdfast.storage.port import Reader, Table
 from holdfast.storage.topics import TopicRow
 from holdfast.v1 import bus_pb2, log_pb2
@@ -283,7 +282,8 @@ def test_a_damaged_row_ends_the_streams_of_its_group_and_is_reported() -> None:
     assert [(each.table, each.key) for each in world.damage] == [(Table.MEMBERS, key)]
     a.connect()
     world.settle_down()
-    assert isinstance(a.error, DamagedRowError)
+    assert a.error.retriable
+    assert "is damaged on this broker" in a.error.message
     assert len(world.damage) > 1
     world.store.writer().put(Table.MEMBERS, key, value)  # mended
     world.show()

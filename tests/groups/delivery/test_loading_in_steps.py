@@ -19,7 +19,7 @@ from holdfast.cluster.delivery.partition.retrying import Retrying
 from holdfast.cluster.delivery.settings import DeliverySettings
 from holdfast.cluster.state.limits import StateLimits
 from holdfast.storage import flows, retries
-from holdfast.storage.damage import DamagedRowError, damaged_table
+from holdfast.storage.damage import damaged_table
 from holdfast.storage.port import Table
 from holdfast.v1 import bus_pb2, log_pb2
 from tests.support.live_kit import GROUP, Client, World, definition
@@ -217,7 +217,8 @@ def test_a_damaged_row_ends_the_waiting_streams_and_the_load_goes_on_after_its_r
     with monkeypatch.context() as patch:
         patch.setattr(retries, "_decode_head", damaged)
         world.advance(LONG)
-    assert isinstance(a.error, DamagedRowError)
+    assert a.error.retriable
+    assert "is damaged on this broker" in a.error.message
     assert 0 < len(world.damage) < 5, "the leader must not read the row again and again"
     a.connect()
     end_load(world)
