@@ -43,6 +43,7 @@ class Accounts:
         self.keys_at = KEYS
         self.asked = 0
         self.up = True
+        self.key_fields = {"use": "sig"}
 
     def fetch(self, url: str) -> bytes:
         if not self.up:
@@ -54,7 +55,7 @@ class Accounts:
         found = []
         for kid, secret in self.secrets.items():
             algorithm = ECAlgorithm if isinstance(secret, ec.EllipticCurvePrivateKey) else RSAAlgorithm
-            found.append(algorithm.to_jwk(secret.public_key(), as_dict=True) | {"kid": kid, "use": "sig"})
+            found.append(algorithm.to_jwk(secret.public_key(), as_dict=True) | {"kid": kid} | self.key_fields)
         return json.dumps({"keys": found}).encode()
 
     def sign(self, kid: str = "a", algorithm: str = "ES256", **claims: Any) -> str:
@@ -115,6 +116,15 @@ async def test_foreign_keys_and_other_algorithms_are_refused(accounts: Accounts)
     ):
         with pytest.raises(UnauthenticatedError):
             await issuer.identify(other)
+
+
+async def test_a_key_that_declares_an_algorithm_accepts_no_other(accounts: Accounts) -> None:
+    accounts.secrets["a"] = rsa.generate_private_key(65537, 2048)
+    token = accounts.sign(algorithm="PS256")
+    assert (await Issuer(AUTH, Clock(), accounts.fetch).identify(token)).identity == "ada@example.com"
+    accounts.key_fields["alg"] = "RS256"
+    with pytest.raises(UnauthenticatedError, match="algorithm"):
+        await Issuer(AUTH, Clock(), accounts.fetch).identify(token)
 
 
 async def test_new_keys_are_looked_for_now_and_then(accounts: Accounts) -> None:
