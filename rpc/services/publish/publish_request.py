@@ -19,6 +19,7 @@ from holdfast.cluster.commands import encode_op
 from holdfast.cluster.ports import Clock
 from holdfast.cluster.state.idempotency import takes_no_keys
 from holdfast.errors import RecordTooLargeError, UnknownPartitionError
+from holdfast.headers import Headers, marks_copy
 from holdfast.records import BatchLimits, check_batch, encode_batch, partition_for
 from holdfast.rpc.node.status import invalid
 from holdfast.rpc.services.publish.keyed_publish import MAX_RECORDS, KeyedPublish, check_keys
@@ -196,7 +197,7 @@ class PublishEncoder:
         if not record.headers and record.ByteSize() <= min(largest, self._limits.max_key_bytes):
             # A record this small cannot exceed any limit.
             return records_pb2.Record(key=record.key, value=record.value)
-        headers = [(header.name, header.value) for header in record.headers]
+        headers = _without_marks(record.headers)
         batch = encode_batch([record.value], [record.key], None, [headers])
         check_batch(batch, self._limits, max_record_bytes=largest)
         kept = [records_pb2.Header(name=name, value=value) for name, value in headers]
@@ -293,7 +294,7 @@ class PublishEncoder:
                 list(map(_VALUE, chosen)),
                 chosen_keys if any(chosen_keys) else None,
                 [time_us or now for time_us in map(_TIME, chosen)],
-                [[(h.name, h.value) for h in each] for each in headers] if any(headers) else None,
+                list(map(_without_marks, headers)) if any(headers) else None,
             )
             facts = check_batch(batch, self._limits, max_record_bytes=max_record)
             blobs.append(batch)
@@ -346,6 +347,15 @@ class PublishEncoder:
                 f"the request holds {size} bytes of batches; at most {self._max_request_bytes}",
                 metadata={"field": "batches", "limit": str(self._max_request_bytes)},
             )
+
+
+def _without_marks(headers: Iterable[records_pb2.Header]) -> Headers:
+    """Return a plain record's headers, except those that mark the copy of a redrive or a route.
+
+    A program may pass on the headers of a record that it has received, and readers would then skip the new
+    record. Encoded batches keep these marks, because an import needs them.
+    """
+    return [(name, header.value) for header in headers if not marks_copy(name := header.name)]
 
 
 def _keyed_batches(
