@@ -34,6 +34,23 @@ def undeclared_part(document: Any, path: Sequence[str | int]) -> tuple[str | int
     return ()
 
 
+def top_fields(document: Any) -> set[str]:
+    """Return the names that any member of a schema declares for the fields of the whole value."""
+    forms = _forms(document, document)
+    return {name for form in forms for key in ("properties", "required") for name in form.get(key, ())}
+
+
+def takes_other_names(document: Any) -> bool:
+    """Tell whether a member of a schema is meant for fields that it does not name, as a ``dict`` is."""
+    return any(
+        form.get("patternProperties")
+        or form.get("additionalProperties", False) is not False
+        or form.get("unevaluatedProperties", False) is not False
+        or (form.get("type") == "object" and not form.get("properties"))
+        for form in _forms(document, document)
+    )
+
+
 def _declares_fields(forms: list[dict[str, Any]]) -> bool:
     # Patterns may match any name, and only the brokers' validator can run them safely.
     return any(it.get("properties") for it in forms) and not any(it.get("patternProperties") for it in forms)

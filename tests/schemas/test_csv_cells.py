@@ -7,7 +7,7 @@ from typing import Literal
 import msgspec
 import pytest
 
-from holdfast.cli.input.csv_cells import CellTypes, warn_of_letter_case
+from holdfast.cli.input.csv_cells import CellTypes, field_names
 from holdfast.cli.input.events import Fields
 from holdfast.cli.input.format_names import InputFormat
 from holdfast.cli.input.formats import Reading, from_stream
@@ -78,10 +78,59 @@ def test_each_row_takes_the_types_of_its_member_of_a_union(tags):
     assert msgspec.json.decode(value, type=paid | sent) == sent("1.250")
 
 
-def test_a_column_in_another_letter_case_gets_a_warning(capsys):
-    warn_of_letter_case({"properties": {"cents": {}, "shop": {}}}, ["Cents", "shop", "Remarks"])
-    (line,) = capsys.readouterr().err.splitlines()
-    assert "'Cents' does not fill the schema's field 'cents'" in line
+class Buyer(msgspec.Struct):
+    name: str = ""
+
+
+class Sale(msgspec.Struct):
+    shop: str = ""
+    cents: int = 0
+    buyer: Buyer | None = None
+
+
+def publish(commands, file, text, status=0):
+    commands.bus.create_topic("sales", partitions=1)
+    commands.bus.set_schema("sales", Sale)
+    file.write_text(text)
+    return commands(f"publish sales --file {file}" + " --key SHOP" * (not status), status=status)
+
+
+def test_a_column_in_another_letter_case_fills_its_field(commands, tmp_path):
+    printed = publish(commands, tmp_path / "sales.csv", "Shop,CENTS,Name\nnorth,900,Ada\n")
+    (record,) = commands.bus.replay("sales")
+    # Only a nested type has the field `name`, so that column keeps its name.
+    assert (record.key, record.value) == (b"north", b'{"shop":"north","cents":900,"Name":"Ada"}')
+    assert "warning" not in printed.err
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [("north,Ada\nsouth,Bob\n", "if the file has no header"), ("Cents,CENTS\n1,2\n", "only in letter case")],
+)
+def test_a_header_that_does_not_say_which_fields_it_fills_is_refused(commands, tmp_path, text, cause):
+    assert cause in " ".join(publish(commands, tmp_path / "sales.csv", text, status=1).err.split())
+    assert not list(commands.bus.replay("sales"))
+
+
+def test_letter_case_matters_where_it_tells_fields_or_columns_apart():
+    schema = {"properties": {"id": {}, "ID": {}, "cents": {}}}
+    assert field_names(schema, ["ID", "Cents", "cents"], "input") == ["ID", "Cents", "cents"]
+    with pytest.raises(InvalidArgumentError, match="column 'Id'"):
+        field_names(schema, ["Id"], "input")
+
+
+@pytest.mark.parametrize(
+    "schema",
+    [
+        True,
+        document_of(dict[str, int]),
+        {"properties": {"shop": {}}, "additionalProperties": {"type": "integer"}},
+        {"properties": {"shop": {}}, "patternProperties": {"^2": {}}},
+        {"anyOf": [{"properties": {"shop": {}}}, {"type": "object"}]},
+    ],
+)
+def test_a_schema_that_leaves_names_open_takes_any_header(schema):
+    assert field_names(schema, ["2020", "2025"], "input") == ["2020", "2025"]
 
 
 def test_a_decimal_takes_a_comma_and_stays_text_with_all_its_digits(capsys):
