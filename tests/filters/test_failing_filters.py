@@ -177,7 +177,7 @@ async def test_the_failures_of_a_named_replay_leave_the_live_record_done(bus, te
     await test.advance(1)
     await bus.start_replay("again", group="fraud", start="earliest", where=WRONG)
     await test.advance(1)
-    assert len(test.dead_letters("dead")) == 1
+    assert len(test.dead_letters("dead")) == 2  # The condition fails on one, and the handler on the other.
     assert "a condition of the replay failed on 1 record" in caplog.text
     assert await outcomes(bus) == ["done"] * 3
 

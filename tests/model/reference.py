@@ -382,6 +382,9 @@ class Model:
                 return False
         elif verdict != "filtered":
             verdict = judge(reader.where, record)
+            if verdict == "failed" and group.on_filter_error != "skip" and not lacks_field(record):
+                self._give_up(reader, record, GROUP_LETTERS, from_replay=True)
+                return False
         if verdict in ("filtered", "failed"):
             reader.put(record, verdict)
         return verdict in ("match", "unknown")
