@@ -16,7 +16,7 @@ from holdfast.conditions.overlap import spelling
 from holdfast.conditions.parser import Call, Constant, Node
 from holdfast.conditions.subject import Subject
 from holdfast.conditions.type_check import item_types, type_of
-from holdfast.conditions.values import EvaluationError, TypeRule
+from holdfast.conditions.values import AbsentError, EvaluationError, TypeRule
 
 
 class StrictCondition(Condition):
@@ -29,6 +29,11 @@ class StrictCondition(Condition):
             expected[name].add(kind)
         self._tree = _strict(self._tree, expected)
         self._evaluate = compile_tree(self._tree)
+
+    def may_match(self, subject: Subject, error: EvaluationError) -> bool:
+        """Tell whether a replay must not leave out a record on which the condition has failed."""
+        # A deletion has no value, so it lacks every field.
+        return not isinstance(error, AbsentError) and (bool(subject.value) or "json" not in self.variables)
 
 
 class ReportingCondition(StrictCondition):

@@ -1,4 +1,4 @@
-"""``replay(where=...)`` returns only the matches, and fails at its end if it could not judge a record."""
+"""``replay(where=...)`` returns only the matches, and fails if it cannot judge a record."""
 
 import pytest
 
@@ -26,13 +26,35 @@ async def test_matches_keep_their_offsets_and_errors_are_logged(caplog):
             await anext(bus.replay("sales", where="key = 'a'"))
 
 
-def test_a_missing_field_or_a_deletion_is_no_match_and_a_replay_without_an_end_goes_on(commands):
+def test_a_missing_field_or_a_deletion_is_no_match(commands):
     bus = commands.bus
     bus.create_topic("sales", partitions=1)
     bus.publish_many("sales", [{}, {"n": None}, b"", {"n": 5}], keys=list("abcd"))
     assert [each.offset for each in bus.replay("sales", where="json.n >= 5")] == [3]
-    bus.publish_many("sales", [{"n": "5"}, b"text", {"n": 6}])
-    assert commands("replay sales --where 'json.n >= 6' --follow --limit 1").out.count('{"n":6}') == 1
+    assert commands("replay sales --where 'json.n >= 5' --follow --limit 1").out.count('{"n":5}') == 1
+
+
+@pytest.mark.parametrize("follow", [True, False])
+@pytest.mark.parametrize("value", [{"n": "5"}, b"text"])
+async def test_a_bookmark_never_passes_a_record_that_may_match(client, test, value, follow):
+    async with client as bus:
+        await bus.create_topic("sales", partitions=1)
+        await bus.publish_many("sales", [{"n": 5}, {}, value, {"n": 5}])
+        records = bus.replay(["sales"], where="json.n == 5", follow=follow, resume="")
+        first = await anext(records)
+        for replay in (records, bus.replay(["sales"], where="json.n == 5", resume=first.bookmark)):
+            with pytest.raises(FailedPreconditionError, match=r"has stopped.*sales\[0\]@2"):
+                await anext(replay)
+        assert [each.offset async for each in bus.replay(["sales"], resume=first.bookmark)] == [1, 2, 3]
+
+
+def test_a_following_command_stops_at_a_record_that_may_match(commands):
+    commands.bus.create_topic("sales", partitions=1)
+    commands.bus.publish_many("sales", [{"n": 5}, {"n": "5"}, {"n": 5}])
+    printed = commands("replay sales --where 'json.n == 5' --follow --limit 2", status=1)
+    assert (printed.out.count('{"n":5}'), "sales[0]@1" in printed.err) == (1, True)
+    # The match before that record is not the newest one.
+    assert not commands("replay sales --where 'json.n == 5' --follow --last 1", status=1).out
 
 
 @pytest.mark.parametrize("options", ["", "--last 1"])

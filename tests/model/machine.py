@@ -442,8 +442,7 @@ class Shop(RuleBasedStateMachine):
             (readers.replay, "shop.*" if skip_redriven else SOURCES, SOURCES),
         ]:
             failed = self.model.read(topics, window, where, skip_redriven, "failed")
-            # HTTP only counts the records that it cannot judge.
-            fails = reader is not readers.http and any(it.value and not lacks_field(it) for it in failed)
+            fails = any(it.value and not lacks_field(it) for it in failed)
             try:
                 found, reported = await reader(
                     self.system, asked, **options | ({"fails": True} if fails else {})

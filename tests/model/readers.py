@@ -163,21 +163,25 @@ async def export(system, topic, start, end, fails=False, **options):
     )
 
 
-async def http(system, topic, **options):
+async def http(system, topic, fails=False, **options):
     query = {
         name: value.isoformat() if isinstance(value, datetime) else str(value)
         for name, value in options.items()
         if value is not None
     }
-    found, missed, page = [], 0, {"more": True}
+    found, missed, has_failed, page = [], 0, False, {"more": True}
     while page["more"]:
         response = await system.http.get(f"/v1/topics/{topic}/records", params=query | {"limit": 3})
         if OffsetOutOfRangeError.reason in response.text:
             raise OffsetOutOfRangeError(response.text)
         if "were lost" in response.text:
             raise StorageError(response.text)
+        if "cannot judge" in response.text:
+            has_failed, query["start"] = True, response.json()["error"]["metadata"]["next"]
+            continue
         page = response.raise_for_status().json()
         found += map(from_json, page["records"])
         missed += page.get("missed", 0)
         query["start"] = page["next"]
+    assert has_failed == fails, "pages fail if and only if a record may be missing"
     return found, bool(missed)

@@ -55,6 +55,11 @@ def test_a_deletion_reaches_a_filtered_group():
         shop.delete_key("a")
 
 
+def test_each_replay_fails_if_its_condition_cannot_judge_a_record():
+    with started(orders=[("a", TEXT, 1), ("b", LARGE, 1)]) as shop:
+        shop.read(ORDERS, where=ABOVE_FIVE)
+
+
 def test_a_deletion_reaches_a_compacted_target():
     with started(route_where=ABOVE_FIVE) as shop:
         shop.delete_key("a")
@@ -64,6 +69,15 @@ def test_a_deletion_reaches_a_compacted_target():
 def test_a_deletion_reaches_a_named_replay_with_a_condition():
     with started(prices=[("a", "", 1)]) as shop:
         shop.start_replay("audit", where=ABOVE_FIVE)
+
+
+@pytest.mark.parametrize("on_error", ["keep", "skip", "dead_letter"])
+def test_a_named_replay_keeps_a_record_that_its_condition_cannot_judge(on_error):
+    with started(orders=[("a", TEXT, 1), ("b", LARGE, 1)]) as shop:
+        shop.change_filter("billing", "", on_error)
+        shop.consume("handler", {})
+        shop.start_replay("billing", where=ABOVE_FIVE)
+        shop.consume("handler", {})
 
 
 @pytest.mark.parametrize("member", ["receive", "http"])

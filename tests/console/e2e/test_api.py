@@ -220,11 +220,11 @@ async def test_head_probes_and_the_credentials_of_a_proxy(http, topic):
 
 async def test_a_search_is_bounded_and_counts_failures_of_its_condition(http, bus, topic, monkeypatch):
     monkeypatch.setattr(replay, "MAX_EXAMINED", 4)
-    await bus.publish_many(topic, [*map(str, range(11)), '"text"'], ["k"] * 12)
-    found = await pages(http, topic, where="json > 8")
+    await bus.publish_many(topic, [*({"n": n} for n in range(11)), {}], ["k"] * 12)
+    found = await pages(http, topic, where="json.n > 8")
     assert [len(page["records"]) for page in found] == [0, 0, 2]
-    assert (values(found), found[-1]["skipped"]) == ([9, 10], 1)
-    assert "double()" in found[-1]["last_error"]
+    assert ([row["offset"] for row in found[-1]["records"]], found[-1]["skipped"]) == ([9, 10], 1)
+    assert "json.n is missing" in found[-1]["last_error"]
 
 
 async def test_a_search_among_large_records_is_bounded_by_their_bytes(http, bus, topic, monkeypatch):
