@@ -236,7 +236,7 @@ class Marks:
             self._warn_at *= 10
             text = (
                 "inbox %r has skipped %s so far, the last at %s. That is right after a crash, or after a "
-                "seek that must repeat no effect. To rebuild instead, %s"
+                "seek that must repeat no effect, and then you need do nothing. If you meant to rebuild, %s"
             )
             place = format_place(record.topic, record.partition, record.offset)
             logger.warning(text, self.consumer, counted(self._skips, "handled record"), place, self._rebuild)
