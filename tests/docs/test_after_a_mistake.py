@@ -239,6 +239,26 @@ async def test_a_wrong_filter_without_an_inbox(shop):
     await shop.check(inbox=False)
 
 
+async def test_a_wrong_filter_that_also_fails_without_an_inbox(shop):
+    _, correct, replay, finish = BLOCKS["Without an inbox"]
+    (discard,) = re.findall(r"`(holdfast dead-letter discard [^`]* 'the filter failed')`", PAGE)
+    wrong = "json.n < 35 || (has(json.cents) && json.cents > 0)"
+    printed = await shop.run(f"holdfast group update {shop.group} --where '{wrong}'")
+    position = re.search(r"position:\S+", printed)[0]
+    await shop.send([41], cents="5")
+    shop.published.append(41)
+    await shop.work(inbox=False)
+    await shop.follow(correct + replay, RIGHT="none", WRONG=wrong, POSITION=position)
+    await shop.work(inbox=False, on_replay="run")
+    await shop.follow(finish)
+    assert await letters(shop) == [41, 41]
+    await shop.follow("holdfast dead-letter redrive DEAD_TOPIC --group GROUP")
+    assert await letters(shop) == [41]
+    await shop.follow(discard)
+    assert await letters(shop) == []
+    await shop.check(inbox=False)
+
+
 async def test_a_reverted_set_up_file(shop, tmp_path):
     (command,), file = BLOCKS["A reverted set-up file"], tmp_path / "bus.toml"
     good = (
