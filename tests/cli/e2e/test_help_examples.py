@@ -2,34 +2,18 @@
 
 import json
 import shlex
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 
 import pytest
 
-from holdfast import connect_sync
 from holdfast.cli.framework.addressing import resolve
 from holdfast.cli.framework.help_pages import examples
 from holdfast.cli.run import command_tree
+from tests.support.answering import answering
 from tests.support.steady_machine import OF_THE_MACHINE
-from tests.support.waiting import eventually_sync
 
 
-@contextmanager
-def answering_debits(endpoint):
-    def debit(order: dict) -> dict:
-        return {"left": 100 - order["cents"]}
-
-    with connect_sync(endpoint) as bus, ThreadPoolExecutor(1) as thread:
-        bus.create_topic("wallet.debit")
-        bus.subscriber("wallet.debit", group="wallets", reply=True)(debit)
-        running = thread.submit(bus.run, signals=False)
-        try:
-            eventually_sync(lambda: "replies:wallet.debit" in [each.name for each in bus.topics()])
-            yield
-        finally:
-            bus.stop()
-        running.result()
+def debit(order: dict) -> dict:
+    return {"left": 100 - order["cents"]}
 
 
 @pytest.mark.release
@@ -42,7 +26,7 @@ def test_the_examples_do_what_they_show(holdfast, endpoint, tmp_path):
     follow("topic create")
     assert "90d" in follow("topic update")[0]
     (tmp_path / "orders.csv").write_text("customer,item\nbob,lamp\n")
-    with answering_debits(endpoint):
+    with answering(endpoint, "wallet.debit", debit):
         assert json.loads(follow("publish")[-1]) == {"left": 30}
     assert [text.count("\n") for text in follow("replay")] == [2, 1, 1]
     assert [text.count("\n") for text in follow("consume")] == [2, 1]

@@ -7,11 +7,15 @@ import schemathesis
 
 @schemathesis.hook
 def before_call(context, case, kwargs):
+    is_request = case.path.endswith("/requests")
     for name in ("topic", "group"):
         # Invalid names stay as they are, and so do some valid ones, which are then not found.
         given = (case.path_parameters or {}).get(name)
         if isinstance(given, str) and re.fullmatch(r"[A-Za-z0-9._-]{1,249}", given) and len(given) != 2:
-            case.path_parameters[name] = "fuzzed"
+            case.path_parameters[name] = "answered" if is_request else "fuzzed"
+    # A worker answers each request, but not within a drawn microsecond.
+    if is_request and isinstance(case.query, dict) and str(case.query.get("timeout"))[:1].isdigit():
+        case.query["timeout"] = "8"
     if isinstance(case.query, dict) and case.query.get("follow") in (True, "true"):
         case.query["follow"] = "false"
     if isinstance(case.query, dict) and str(case.query.get("wait"))[:1].isdigit():

@@ -18,12 +18,17 @@ from holdfast.cli.local.brokers import LocalBrokers, Started
 from holdfast.cli.run import run
 from holdfast.testing import embedded_broker
 from holdfast.web.server import listen
+from tests.support.answering import answering
 from tests.support.console import ok, refusal, serve
 from tests.support.secure import AUTHORITY, tls
 
 pytestmark = pytest.mark.not_with_secure("the console has no certificate")
 
 HERE = Path(__file__).parent
+
+
+def echo(value: bytes) -> bytes:
+    return value
 
 
 @pytest.mark.release
@@ -34,7 +39,7 @@ def test_schemathesis_finds_nothing(endpoint, tmp_path):
         bus.publish_many("fuzzed", [b"\xff", b"{}", b"text"])
         bus.create_group("fuzzed", holdfast.GroupDefinition(topics=["fuzzed"], ordering="none"))
     env = os.environ | {"SCHEMATHESIS_HOOKS": str(HERE / "schemathesis_hooks.py"), "NO_PROXY": "127.0.0.1"}
-    with running_console([endpoint]) as console:
+    with answering(endpoint, "answered", echo), running_console([endpoint]) as console:
         command = [sys.executable, "-m", "schemathesis.cli", "--config-file", str(HERE / "schemathesis.toml")]
         command += ["run", f"{console.url}/openapi.json"]
         done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
