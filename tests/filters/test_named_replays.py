@@ -66,3 +66,12 @@ async def test_below_level_12_they_are_skipped(bus, test):
     set_level(test, 11)
     assert await replayed(bus, test, "json.n != 5") == [2, 4]
     assert (await bus.replay_info("fix")).state == "done"
+
+
+def test_a_group_without_a_filter_shows_that_its_replays_skip(commands):
+    commands("topic create t")
+    commands("group create g --topic t")
+    skipping = "named replay's condition fails are skipped"
+    assert skipping not in " ".join(commands("group describe g").out.split())
+    commands("group update g --on-filter-error skip")
+    assert skipping in " ".join(commands("group describe g").out.split())
