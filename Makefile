@@ -100,11 +100,10 @@ test-slow-real: $(COMPLETE) ### the slow tests with real servers
 test-slow-virtual: $(COMPLETE) ### the other slow tests, and the quick properties again with new examples
 	nice -n 3 $(PYTEST) -m "(slow or hypothesis) and not release and not real_time" --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY)
 
-# All parts run, also after a failure, so that one long run shows every fault.
+# Both parts run, also after a failure, so that one long run shows every fault.
 release-check: $(COMPLETE) release-programs ### the long tests, which CI only samples, and all properties, with new random inputs: [SEED=s]
 	failed=; \
-	$(SEEDED) $(PYTEST) -m "(release or hypothesis) and not alone" --strict-skips --timeout=600 $(PYTEST_ARGS) $(UNLESS_EMPTY) || failed="$$failed long-tests"; \
-	$(BIN)/python -m pytest -n 0 -m alone --strict-skips $(PYTEST_ARGS) $(UNLESS_EMPTY) || failed="$$failed alone"; \
+	$(SEEDED) $(PYTEST) -m "release or hypothesis" --strict-skips --timeout=600 $(PYTEST_ARGS) || failed="$$failed long-tests"; \
 	$(if $(PYTEST_ARGS),true,$(LAST_RELEASE_TESTS)) || failed="$$failed last-release"; \
 	[ -z "$$failed" ] || { echo "these parts of the release check failed:$$failed" >&2; exit 1; }
 
@@ -118,7 +117,7 @@ durations: $(READY) ### record each test file's time in the last whole `make tes
 	$(BIN)/python -m tests.support.durations $(DURATIONS)/test-slow-*.json $(DURATIONS)/test-quick.json
 
 test-secure: $(COMPLETE) ### the tests of real brokers, with certificates and permissions for all
-	$(BIN)/python -m pytest --secure -n $(WORKERS) -m "not alone" $(PYTEST_ARGS) tests/*/e2e
+	$(BIN)/python -m pytest --secure -n $(WORKERS) $(PYTEST_ARGS) tests/*/e2e
 
 check: lint types ## lint, format, import rules, generated code, types
 

@@ -44,12 +44,12 @@ def test_the_release_check_fetches_its_programs_and_refuses_skips():
     preparation, *runs = plan("release-check").split("-m pytest")
     for program in ("postgres", "chromium", "promtool", "nginx", "redis-server", "pgbouncer"):
         assert program in preparation
-    assert ["--strict-skips" in run for run in runs] == [True, True]
+    assert ["--strict-skips" in run for run in runs] == [True]
 
 
 @pytest.mark.parametrize(
     ("failing", "part"),
-    [("hypothesis", "long-tests"), ("-m alone", "alone"), ("last_release", "last-release"), ("none", None)],
+    [("hypothesis", "long-tests"), ("last_release", "last-release"), ("none", None)],
 )
 def test_the_release_check_runs_all_its_parts_and_names_those_that_failed(tmp_path, failing, part):
     (tmp_path / "python").write_text(f'#!/bin/sh\necho ran\ncase "$*" in *"{failing}"*) exit 1;; esac\n')
@@ -58,7 +58,7 @@ def test_the_release_check_runs_all_its_parts_and_names_those_that_failed(tmp_pa
     command = ["make", "-s", "release-check", *prepared, f"BIN={tmp_path}", "SEED=1"]
     environment = {"PATH": os.environ["PATH"]}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
-    assert done.stdout.split() == ["ran"] * 3
+    assert done.stdout.split() == ["ran"] * 2
     assert bool(done.returncode) == bool(part)
     assert re.findall(r"failed: (.*)", done.stderr) == ([part] if part else [])
 

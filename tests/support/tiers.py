@@ -51,7 +51,6 @@ def pytest_configure(config):
         "real_time: set by the test's folder; `make test-slow` gives such tests the cores first",
         "quick: runs in `make test`, even if the rest of its file does not",
         "longest: starts before all other tests; one test has it, because a worker keeps its next test too",
-        "alone: a release test that needs all cores, so `make release-check` runs no other test beside it",
         "release(but=[ID, ...]): runs only in `make release-check`, except with these parameters",
     ):
         config.addinivalue_line("markers", mark)
