@@ -13,6 +13,8 @@ from holdfast.v1.peer_pb2 import Hello
 from tests.support.console import next_event, serve
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.not_with_secure("its forwarders read the brokers' plain handshakes")
+
 
 async def forwarder(stack, addresses, is_cut=lambda first_bytes: False):
     """Pass connections to the addresses in turn, and return the address at which they are accepted."""
