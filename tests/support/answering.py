@@ -10,7 +10,7 @@ from tests.support.waiting import eventually_sync
 @contextmanager
 def answering(endpoint, topic, handler):
     """Create a topic, and let the handler reply to its requests until the block ends."""
-    with connect_sync(endpoint, context="") as bus, ThreadPoolExecutor(1) as thread:
+    with connect_sync(endpoint) as bus, ThreadPoolExecutor(1) as thread:
         bus.create_topic(topic)
         bus.subscriber(topic, group="answers", reply=True)(handler)
         running = thread.submit(bus.run, signals=False)

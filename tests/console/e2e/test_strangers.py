@@ -9,6 +9,8 @@ from holdfast.rpc.node.caller import Port
 from tests.support.console import ok, refusal, serve
 from tests.support.secure import AUTHORITY, single
 
+pytestmark = pytest.mark.not_with_secure("has certificates of its own")
+
 URL = "/v1/topics/news/records"
 
 

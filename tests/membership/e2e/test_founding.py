@@ -59,7 +59,7 @@ def test_only_an_administrator_founds_and_only_once(tmp_path):
 
 
 def test_two_of_three_brokers_say_whom_they_wait_for_and_found_on_request(tmp_path, capsys):
-    cluster = LocalCluster(tmp_path, secure=False)
+    cluster = LocalCluster(tmp_path)
     first, second, _ = cluster.brokers.values()
     at = ["--endpoint", first.endpoint]
     try:
