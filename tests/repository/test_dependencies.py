@@ -38,7 +38,10 @@ WITH_GRPCIO = [
 ]
 #: On a lost connection, pg8000's ``close`` leaves the socket's file object to the garbage collector. A socket
 #: that nobody has closed lacks the mark "[closed]", and still fails the tests.
-IGNORE_CLOSED_SOCKETS = "ignore:unclosed <socket.socket [closed]:ResourceWarning"
+IGNORE_CLOSED_SOCKETS = [
+    "-Wignore:unclosed <socket.socket [closed]:ResourceWarning",
+    "-Wignore:Exception ignored while finalizing file <_io.BufferedRWPair",
+]
 #: These tests run again on the newest release of a package whose private or experimental parts we use.
 ON_THE_NEWEST = {
     "grpcio": WITH_GRPCIO,
@@ -51,8 +54,7 @@ ON_THE_NEWEST = {
         "tests/database",
         "-k",
         "pg8000",
-        "-W",
-        IGNORE_CLOSED_SOCKETS,
+        *IGNORE_CLOSED_SOCKETS,
     ],
 }
 
