@@ -30,7 +30,7 @@ SETTINGS = {
     "HOLDFAST_QUOTA_BYTES": str(2 << 30),
     "HOLDFAST_MAINTENANCE_INTERVAL_MS": "3000",
     # Short-lived clients leave idempotence state behind: it must go within the warm-up. A shorter time would
-    # also forget the activities between their rounds, and a retry after a kill then has an unknown outcome.
+    # also forget the activities' producers between rounds, and a retry after a kill has an unknown outcome.
     "HOLDFAST_MAINTENANCE_PRODUCER_IDLE_MS": "120000",
     "HOLDFAST_ARCHIVE_DELETE_AFTER_MS": "60000",
     # A cache that is still filling after the warm-up would look like a leak.

@@ -36,8 +36,9 @@ WITH_GRPCIO = [
     "tests/client/e2e/test_programs.py",
     "tests/handlers/e2e/test_child_processes.py",
 ]
-#: On a lost connection, pg8000's ``close`` leaves the socket's file object to the garbage collector. A socket
-#: that nobody has closed lacks the mark "[closed]", and still fails the tests.
+#: On a lost connection, pg8000's ``close`` leaves the socket's file object to the garbage collector, whose
+#: flush then fails. The second filter hides that failure for any socket's file, because the warning names no
+#: owner. A socket that nobody has closed lacks the mark "[closed]", and still fails the tests.
 IGNORE_CLOSED_SOCKETS = [
     "-Wignore:unclosed <socket.socket [closed]:ResourceWarning",
     "-Wignore:Exception ignored while finalizing file <_io.BufferedRWPair",
