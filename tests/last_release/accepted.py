@@ -11,17 +11,19 @@ class Accepted(NamedTuple):
     Attributes:
         kind: "addition" is for a test that lists all public names, and so fails on each new one.
             "surroundings" is for a test that today's Python, libraries or Node.js break on that release too.
-            "known fault" is for a test that fails only in some runs, and does so on the last release too.
+            "known fault" is for a test that meets a fault which the last release has too.
         reason: what has changed. For a correction, these are words of exactly one step under "Before you
             upgrade" in the changelog. For a known fault, they are those of the manual.
         message: a part of the failure's message, so that the entry hides no other failure.
         last_calls: the tests' functions with which the traceback must end, if the message alone is too wide.
+        is_racy: timing decides whether the test meets the change or the fault, so it may also pass.
     """
 
     kind: Literal["wording", "correction", "addition", "surroundings", "known fault"]
     reason: str
     message: str
     last_calls: tuple[str, ...] = ()
+    is_racy: bool = False
 
 
 ACCEPTED: dict[str, Accepted] = {
@@ -33,8 +35,9 @@ ACCEPTED: dict[str, Accepted] = {
 ACCEPTED["tests/groups/test_former_position.py::test_with_old_brokers_the_former_offsets_are_printed"] = (
     Accepted("correction", "Brokers and clients of 2.0 refuse such a broker", "needs release 0.9")
 )
+# The test kills its worker as soon as the queue is empty, which can be before the relay's first read.
 ACCEPTED["tests/tasks/e2e/test_django_projects.py::test_a_worker_of_one_queue_runs_no_relay[sqlite]"] = (
-    Accepted("correction", "Workers with `--queue` now run the relay too", "unsent")
+    Accepted("correction", "Workers with `--queue` now run the relay too", "unsent", is_racy=True)
 )
 ACCEPTED |= {
     test: Accepted("correction", "leave out a copy whose original is stored", message)

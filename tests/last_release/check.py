@@ -76,7 +76,7 @@ def problems(outcomes: Outcomes, accepted: Mapping[str, Accepted], *, is_whole: 
             if outcome == "failed":
                 yield f"NEW FAILURE {test}: fix the product, or give the reason in accepted.py"
         elif outcome == "passed":
-            if entry.kind != "known fault":
+            if not entry.is_racy:
                 yield f"NO LONGER FAILS {test}: remove its entry from accepted.py"
         elif entry.message not in message:
             yield f"FAILS DIFFERENTLY {test}: its message lacks {entry.message!r}"

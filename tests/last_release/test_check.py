@@ -138,8 +138,8 @@ def test_only_the_listed_failures_are_accepted(outcomes, is_whole, verdicts):
         (("failed", "old words", "test_it", "wait", "inner_wait"), ["FAILS DIFFERENTLY known"]),
     ],
 )
-def test_a_known_fault_may_pass_but_not_fail_differently(outcome, verdicts):
-    accepted = {"known": Accepted("known fault", "why", "old words", last_calls=("wait",))}
+def test_a_racy_test_may_pass_but_not_fail_differently(outcome, verdicts):
+    accepted = {"known": Accepted("correction", "why", "old words", last_calls=("wait",), is_racy=True)}
     found = check.problems({"known": outcome}, accepted, is_whole=True)
     assert [line.partition(":")[0] for line in found] == verdicts
 
