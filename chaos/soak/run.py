@@ -30,7 +30,7 @@ SETTINGS = {
     "HOLDFAST_QUOTA_BYTES": str(2 << 30),
     "HOLDFAST_MAINTENANCE_INTERVAL_MS": "3000",
     # Short-lived clients leave idempotence state behind: it must go within the warm-up. A shorter time would
-    # also forget the activities' producers between rounds, and a retry after a kill has an unknown outcome.
+    # also forget the activities' producers between rounds, which would leave a retry's outcome unknown.
     "HOLDFAST_MAINTENANCE_PRODUCER_IDLE_MS": "120000",
     "HOLDFAST_ARCHIVE_DELETE_AFTER_MS": "60000",
     # A cache that is still filling after the warm-up would look like a leak.

@@ -236,7 +236,7 @@ class Marks:
             self._warn_at *= 10
             text = (
                 "inbox %r has skipped %s so far, the last at %s. That is expected after a crash, or after "
-                "a seek that must repeat no effect, and then needs no action. If you meant to rebuild, %s"
+                "a seek that must repeat no effect. In both cases, do nothing. If you meant to rebuild, %s"
             )
             place = format_place(record.topic, record.partition, record.offset)
             logger.warning(text, self.consumer, counted(self._skips, "handled record"), place, self._rebuild)
