@@ -417,7 +417,8 @@ class KafkaClient(Client):
     def _replay(self, topic: str, count: int) -> tuple[int, int]:
         """With a consumer that an earlier replay connected, if there is one."""
         consumer = self._replaying.pop() if self._replaying else self._consumer("replay")
-        consumer.assign([confluent_kafka.TopicPartition(topic, 0, confluent_kafka.OFFSET_BEGINNING)])
+        # With OFFSET_BEGINNING, a new consumer waits for half a second before it looks up that offset.
+        consumer.assign([confluent_kafka.TopicPartition(topic, partition=0, offset=0)])
         records = size = 0
         while records < count:
             messages = consumer.consume(min(_CHUNK, count - records), timeout=_PATIENCE)
