@@ -48,6 +48,27 @@ async def test_later_records_follow_the_one_that_a_second_caller_has_repeated(cl
     assert await offsets(client) == [1, 2]
 
 
+@pytest.mark.parametrize("sizes", [[2], [1, 1], [1, 2]])
+async def test_a_second_caller_that_dies_leaves_no_old_record_as_the_last(client, test, tokens, sizes):
+    """The simulator's seed 280370171 found this: late acks settled records that a dead caller held."""
+    handled = []
+    for size in sizes:
+        handled = [each.token for each in await client.receive("g", size, acks=handled)]
+    assert set(await client.settle(tokens)) == set(tokens[1:])
+    await test.advance(3 * TIMEOUT)
+    (suspect,) = await client.receive("g", 1)
+    assert [suspect.record.offset, *await offsets(client, acks=[suspect.token])] == [1, 2]
+
+
+async def test_two_callers_that_are_always_late_still_finish(client, test, tokens):
+    for _ in range(6):
+        again = await client.receive("g", 3)
+        await client.settle(tokens)
+        tokens = [each.token for each in again]
+        await test.advance(2 * TIMEOUT)
+    assert await offsets(client) == []
+
+
 async def test_a_seek_voids_late_acks(client, tokens):
     await client.seek_group("g", to="earliest")
     assert set(await client.settle(tokens)) == set(tokens)
