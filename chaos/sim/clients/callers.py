@@ -437,7 +437,8 @@ class Caller(Worker):
     async def _timed_call(self, name: str, request: Any, kind: Any, wait: float) -> tuple[Any, float | None]:
         """Call any broker, and return its answer with the time at which it was sent, or None for both."""
         address = self._address
-        if not address or self.rng.random() < _ELSEWHERE:
+        # In the calm, a search among removed brokers after every few calls would make the group look stuck.
+        if not address or (self.rng.random() < _ELSEWHERE and not self.settling):
             address = self.rng.choice(self.front.endpoints)
         channel = self._channels.get(address)
         if channel is None:
