@@ -69,6 +69,16 @@ async def test_two_callers_that_are_always_late_still_finish(client, test, token
     assert await offsets(client) == []
 
 
+async def test_the_first_late_ack_counts_behind_a_skipped_record(client, test):
+    await client.create_topic("t", partitions=1)
+    await client.create_group("g", GroupDefinition(topics="t", ack_timeout=TIMEOUT, where="key == 'b'"))
+    await client.publish_many("t", [b"x"] * 2, ["a", "b"])
+    (late,) = await client.receive("g", 1)
+    await test.advance(2 * TIMEOUT)
+    assert await offsets(client) == [1]
+    assert await client.settle([late.token]) == {}
+
+
 async def test_a_seek_voids_late_acks(client, tokens):
     await client.seek_group("g", to="earliest")
     assert set(await client.settle(tokens)) == set(tokens)
@@ -114,6 +124,16 @@ def test_a_new_leader_refuses_late_acks_behind_the_record_of_a_second_caller(sce
     scene.crash()
     assert set(scene.settle(*late.values())) == {late["a1"], late["a2"]}
     assert list(scene.receive(1, wait=1)) == ["a1"]
+
+
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="a known fault: docs/reference/limits.md")
+def test_a_second_caller_keeps_a_record_that_a_late_ack_has_settled_under_a_new_leader(scene):
+    late = scene.receive(1)
+    scene.sim.run_for(TIMEOUT + 3)
+    scene.receive(1)
+    scene.settle(late["a0"])
+    scene.crash()
+    assert scene.receive(1, wait=1) == {}
 
 
 def test_a_follower_can_delete_the_group_of_a_late_caller(scene):
