@@ -22,6 +22,7 @@ from holdfast.rpc.access.audit import AuditEvent
 from holdfast.rpc.runtime.node import Node
 from holdfast.rpc.runtime.steps import STEP_TIMEOUT_S, Pace
 from holdfast.storage import topics
+from holdfast.storage.archive import NotLoadedError
 from holdfast.v1 import log_pb2
 from holdfast.v1 import routes_pb2 as pb
 
@@ -70,22 +71,37 @@ class Repair:
 
     async def run(self, seconds: float) -> pb.RepairRouteResponse:
         """Work for a while, and return the progress."""
-        node, left = self._node, self._node.countdown(seconds)
+        node, left, read_before = self._node, self._node.countdown(seconds), self._read
+
+        def turn() -> bool:
+            began = node.clock.monotonic()
+            try:
+                return self._turn()
+            except NotLoadedError:
+                # A turn can need many downloads, and a call that times out loses the repair's progress.
+                if left() or self._read == read_before:
+                    raise
+                return False
+            finally:
+                self._rest(began)  # The wait for a download is no work.
+
         for _ in range(_CALL_TURNS):
             if (pause := self._not_before - node.clock.monotonic()) > 0:
                 await asyncio.sleep(min(pause, seconds_left := left()))
                 if pause > seconds_left:
                     break
             await node.pacer.wait()
-            began = node.clock.monotonic()
-            is_due = await node.bridge.read_repaired(self._turn, STEP_TIMEOUT_S)
-            self._rest(began)
-            if is_due:
+            if await node.bridge.read_repaired(turn, STEP_TIMEOUT_S):
                 await self._commit()
             if self._is_done or not left():
                 break
         self._sources.clear()
         return self._progress()
+
+    @property
+    def _read(self) -> int:
+        """Return the number of offsets that the census and the cursor have passed."""
+        return self._census.read + (0 if self._cursor is None else self._cursor.read)
 
     def _turn(self) -> bool:
         """Work until the budget is spent, and tell whether the draft is due."""
@@ -147,9 +163,8 @@ class Repair:
         census, answer = self._census, pb.RepairRouteResponse(copied=self._census.marked)
         if self._cursor is not None:
             answer.CopyFrom(self._cursor.found)
-            answer.read = self._cursor.read
         answer.present -= min(answer.present, census.marked)
-        answer.read += census.read
+        answer.read = self._read
         answer.total = census.total + sum(len(span.offsets) for span in census.spans.values())
         answer.missed += self._start.missed
         answer.warnings.extend(self._start.warnings)
