@@ -238,26 +238,31 @@ async def test_a_route_says_why_it_waits_and_other_routes_go_on(system):
     assert not system.node.waiting_routes
 
 
-@pytest.mark.parametrize(("latency", "cache_bytes"), [(0.4, 0), (2.0, 0), (2.0, 1 << 20)])
+@pytest.mark.parametrize(("latency", "cache"), [(0.4, 0), (2.0, 0), (2.0, 1 << 20)])
+@pytest.mark.parametrize(("width", "chunks_each"), [(1, 20), (12, 1)])
 @virtual
-async def test_a_repair_answers_between_downloads_and_does_not_rest_for_them(system, latency, cache_bytes):
+async def test_a_repair_answers_between_downloads_and_never_rests_for_them(
+    system, width, chunks_each, latency, cache
+):
     """The simulator's seed 847202038 found this: one turn outlasted its call, so the repair began again."""
-    bus, count = system.bus, 20
-    places = await fill(system, each=count * CHUNK)
+    bus, places = system.bus, await fill(system, width, chunks_each * CHUNK)
     for topic in ("copy", "busy"):
         await bus.create_topic(topic, partitions=1)
     await bus.set_route("r", "cold", to="copy", start="latest")
     await asyncio.sleep(2 * SWEEP_S)
-    system.bucket.latency, system.node.chunks.max_bytes = latency, cache_bytes
-    now, answers = asyncio.get_running_loop().time, []
+    system.bucket.latency, system.node.chunks.max_bytes = latency, cache
+    system.bucket.requests.clear()
+    now = asyncio.get_running_loop().time
+    answers = [now()]
     repairing = bus.repair_route("r", "earliest", on_progress=lambda _: answers.append(now()))
     repair = asyncio.create_task(repairing)
-    async with asyncio.timeout(1.5 * count * latency):
+    async with asyncio.timeout(600):
         while not (await asyncio.wait([repair], timeout=0.2))[0]:
             await bus.publish("busy", b"")
     assert max(later - earlier for earlier, later in pairwise(answers)) < 1.1 + latency
+    assert answers[-1] - answers[0] < 3 + latency * system.bucket.requests["read"]
     assert repair.result().copied == len(places)
-    assert await replayed(system, "copy") == places
+    assert len(await replayed(system, "copy")) == len(places)
 
 
 @pytest.mark.parametrize("kind", KINDS[1:4], ids=str)

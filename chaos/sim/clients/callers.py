@@ -437,7 +437,7 @@ class Caller(Worker):
     async def _timed_call(self, name: str, request: Any, kind: Any, wait: float) -> tuple[Any, float | None]:
         """Call any broker, and return its answer with the time at which it was sent, or None for both."""
         address = self._address
-        # In the calm, a search among removed brokers after every few calls would make the group look stuck.
+        # In the calm, frequent tries at brokers that are no members would make the group look stuck.
         if not address or (self.rng.random() < _ELSEWHERE and not self.settling):
             address = self.rng.choice(self.front.endpoints)
         channel = self._channels.get(address)

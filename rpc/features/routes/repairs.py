@@ -71,19 +71,11 @@ class Repair:
 
     async def run(self, seconds: float) -> pb.RepairRouteResponse:
         """Work for a while, and return the progress."""
-        node, left, read_before = self._node, self._node.countdown(seconds), self._read
+        node, left, first = self._node, self._node.countdown(seconds), self._position
 
-        def turn() -> bool:
-            began = node.clock.monotonic()
-            try:
-                return self._turn()
-            except NotLoadedError:
-                # A turn can need many downloads, and a call that times out loses the repair's progress.
-                if left() or self._read == read_before:
-                    raise
-                return False
-            finally:
-                self._rest(began)  # The wait for a download is no work.
+        def is_over() -> bool:
+            # A call that had got nowhere would leave the next one to download the same chunks again.
+            return not left() and self._position != first
 
         for _ in range(_CALL_TURNS):
             if (pause := self._not_before - node.clock.monotonic()) > 0:
@@ -91,7 +83,7 @@ class Repair:
                 if pause > seconds_left:
                     break
             await node.pacer.wait()
-            if await node.bridge.read_repaired(turn, STEP_TIMEOUT_S):
+            if await self._load_and_turn(is_over):
                 await self._commit()
             if self._is_done or not left():
                 break
@@ -99,9 +91,33 @@ class Repair:
         return self._progress()
 
     @property
-    def _read(self) -> int:
-        """Return the number of offsets that the census and the cursor have passed."""
-        return self._census.read + (0 if self._cursor is None else self._cursor.read)
+    def _position(self) -> Hashable:
+        return self._census.position, self._cursor and self._cursor.position
+
+    async def _load_and_turn(self, is_over: Callable[[], bool]) -> bool:
+        """Run ``_turn``, and load what it lacks until the call is over."""
+        clock = self._node.clock
+        began: float | None = None
+
+        def attempt() -> bool:
+            nonlocal began
+            began = clock.monotonic() if began is None else began
+            try:
+                return self._turn()
+            except NotLoadedError as miss:
+                # A turn can need many downloads, and a call that times out loses the repair's progress.
+                if is_over():
+                    return False
+                # Only a wait for the broker's own disk counts as work, because publishes need that disk too.
+                if not miss.is_local:
+                    self._rest(began)
+                    began = None
+                raise
+
+        is_due = await self._node.bridge.read_repaired(attempt, STEP_TIMEOUT_S)
+        assert began is not None
+        self._rest(began)
+        return is_due
 
     def _turn(self) -> bool:
         """Work until the budget is spent, and tell whether the draft is due."""
@@ -163,8 +179,9 @@ class Repair:
         census, answer = self._census, pb.RepairRouteResponse(copied=self._census.marked)
         if self._cursor is not None:
             answer.CopyFrom(self._cursor.found)
+            answer.read = self._cursor.read
         answer.present -= min(answer.present, census.marked)
-        answer.read = self._read
+        answer.read += census.read
         answer.total = census.total + sum(len(span.offsets) for span in census.spans.values())
         answer.missed += self._start.missed
         answer.warnings.extend(self._start.warnings)
