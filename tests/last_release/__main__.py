@@ -21,8 +21,10 @@ def main() -> int:
     parser.add_argument("-n", default="0", metavar="WORKERS", help="the number of pytest's processes")
     options, further = parser.parse_known_args()
     arguments = ["-n", options.n, "--timeout=600", *further]
+    release = released.source(released.LAST_RELEASE)
+    hanging = [test for test, entry in ACCEPTED.items() if entry.hangs]
     with tempfile.TemporaryDirectory() as folder:
-        outcomes = check.run(released.source(released.LAST_RELEASE), Path(folder, "release"), arguments)
+        outcomes = check.run(release, Path(folder, "release"), arguments, hanging)
     if problems := list(check.problems(outcomes, ACCEPTED, is_whole=not further)):
         print(*problems, "The check has failed. Its files are in tests/last_release.", sep="\n")
         return 1

@@ -29,7 +29,7 @@ _FINISHED = (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.N
 Outcomes = Mapping[str, Sequence[str]]
 
 
-def run(release: Path, tree: Path, arguments: Sequence[str]) -> Outcomes:
+def run(release: Path, tree: Path, arguments: Sequence[str], hanging: Sequence[str] = ()) -> Outcomes:
     """Copy a release to the new folder ``tree``, with today's product instead of its own, and run pytest."""
     # With the release's metadata, today's product would report the release's version.
     own = [*_PRODUCT, *(folder.name for folder in release.glob("*.dist-info"))]
@@ -46,6 +46,7 @@ def run(release: Path, tree: Path, arguments: Sequence[str]) -> Outcomes:
         _require_todays_product(folder)
     shutil.copy(plugin.__file__, tree / f"{_PLUGIN}.py")
     (tree / plugin.CHOSEN_FILE).write_text(json.dumps(public_tests(release)))
+    (tree / plugin.HANGING_FILE).write_text(json.dumps(hanging))
     command = [
         sys.executable,
         "-m",

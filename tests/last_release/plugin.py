@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import json
 import re
+import signal
 import sys
 from collections.abc import Generator
 from pathlib import Path
 
 import pytest
 
-CHOSEN_FILE, OUTCOMES_FILE = "chosen-tests.json", "outcomes.json"
+CHOSEN_FILE, HANGING_FILE, OUTCOMES_FILE = "chosen-tests.json", "hanging-tests.json", "outcomes.json"
+#: A test that is known to hang times out after this many seconds. Each timeout also repeats this often.
+_SHORT_TIMEOUT_S = 5
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -29,6 +32,14 @@ def pytest_unconfigure() -> None:
         pytest.MonkeyPatch().setattr(sys.modules[name], "fail_exit", lambda: None)
 
 
+@pytest.hookimpl(wrapper=True, optionalhook=True)
+def pytest_timeout_set_timer() -> Generator[None, bool, bool]:
+    """Repeat a timeout, because an event loop only logs one that interrupts a callback."""
+    is_set = yield
+    signal.setitimer(signal.ITIMER_REAL, signal.getitimer(signal.ITIMER_REAL)[0], _SHORT_TIMEOUT_S)
+    return is_set
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
@@ -41,12 +52,13 @@ def pytest_runtest_makereport(
 
 
 class _Choice:
-    """Leaves out the files and the tests that were not chosen."""
+    """Leaves out the files and the tests that were not chosen, and cuts the hanging tests short."""
 
     def __init__(self, tree: Path) -> None:
         chosen = json.loads((tree / CHOSEN_FILE).read_text())
         self._names = {tree / file: names for file, names in chosen.items()}
         self._paths = {path for file in self._names for path in (file, *file.parents)}
+        self._hanging = json.loads((tree / HANGING_FILE).read_text())
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
         # With False, pytest would no longer ask the other plugins.
@@ -54,6 +66,9 @@ class _Choice:
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         items[:] = [it for it in items if re.split(r"::|\[", it.nodeid)[1] in self._names.get(it.path, ())]
+        for item in items:
+            if item.nodeid in self._hanging:
+                item.add_marker(pytest.mark.timeout(_SHORT_TIMEOUT_S))
 
 
 class _Recorder:

@@ -105,6 +105,23 @@ def test_old_tests_and_their_programs_get_todays_product(release, tmp_path, monk
     }
 
 
+@pytest.mark.slow
+def test_a_hanging_test_ends_soon_although_its_event_loop_swallows_a_timeout(release, tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    source = """
+        import asyncio, signal
+
+        def test_it():
+            loop = asyncio.new_event_loop()
+            loop.call_soon(signal.pause)
+            loop.run_forever()
+    """
+    arguments, test = ["-p", "timeout", "--timeout=600"], f"{FILE}::test_it"
+    outcome, message, *_ = check.run(release({FILE: source}), tmp_path / "tree", arguments, [test])[test]
+    assert outcome == "failed"
+    assert "Timeout" in message
+
+
 def test_the_check_refuses_another_product(release, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(old := release({FILE: ""})))
     with pytest.raises(SystemExit, match=r"would import .*old.holdfast"):
