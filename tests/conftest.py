@@ -27,6 +27,7 @@ pytest_plugins = [
     "tests.support.skips",
     "tests.support.testbus",
     "tests.support.tiers",
+    "tests.support.timeouts",
 ]
 pytest.register_assert_rewrite("tests.support.live_model", "tests.support.upgrading")
 

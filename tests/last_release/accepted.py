@@ -17,7 +17,6 @@ class Accepted(NamedTuple):
         message: a part of the failure's message, so that the entry hides no other failure.
         last_calls: the tests' functions with which the traceback must end, if the message alone is too wide.
         is_racy: timing decides whether the test meets the change or the fault, so it may also pass.
-        hangs: the test waits for ever, so it gets a short timeout.
     """
 
     kind: Literal["wording", "correction", "addition", "surroundings", "known fault"]
@@ -25,7 +24,11 @@ class Accepted(NamedTuple):
     message: str
     last_calls: tuple[str, ...] = ()
     is_racy: bool = False
-    hangs: bool = False
+
+    @property
+    def hangs(self) -> bool:
+        """Tell whether the test waits for ever, so that it needs a short timeout."""
+        return self.message == "Timeout"
 
 
 ACCEPTED: dict[str, Accepted] = {
@@ -56,7 +59,7 @@ ACCEPTED |= {
 _START_TIME = "test_a_start_time_is_reported_exactly_if_retention_removed_a_record_from_it_on"
 ACCEPTED |= {
     f"tests/replay/test_windows.py::{_START_TIME}[{variant}]": Accepted(
-        "correction", "such a time is an append time by default", message, hangs=message == "Timeout"
+        "correction", "such a time is an append time by default", message
     )
     for variant, message in (
         ("True-seek", "retention has already removed"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import re
 import shutil
@@ -15,12 +16,13 @@ import pytest
 from tests.last_release import plugin
 from tests.last_release.accepted import Accepted
 from tests.last_release.selection import public_tests
+from tests.support import timeouts
 
 ROOT = Path(__file__).resolve().parents[2]
 _PRODUCT = ("holdfast", "chaos", "cluster", "rpc", "storage")
 #: The release's own fake broker acts as one of release 0.1, which today's client refuses.
 _FAKE_BROKER = "tests/support/fake_bus.py"
-_PLUGIN = "last_release_plugin"
+_PLUGINS = {"last_release_plugin": plugin, "repeated_timeouts": timeouts}
 #: A test of the release leaves a connection open, and Python's warning would fail whichever test comes next.
 _QUIET = ("-W", "ignore:unclosed database:ResourceWarning")
 _FINISHED = (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.NO_TESTS_COLLECTED)
@@ -44,15 +46,15 @@ def run(release: Path, tree: Path, arguments: Sequence[str], hanging: Sequence[s
     # The programs that tests start in other folders import the installed Holdfast.
     for folder in (tree, tree / "tests"):
         _require_todays_product(folder)
-    shutil.copy(plugin.__file__, tree / f"{_PLUGIN}.py")
+    for name, module in _PLUGINS.items():
+        shutil.copy(inspect.getfile(module), tree / f"{name}.py")
     (tree / plugin.CHOSEN_FILE).write_text(json.dumps(public_tests(release)))
     (tree / plugin.HANGING_FILE).write_text(json.dumps(hanging))
     command = [
         sys.executable,
         "-m",
         "pytest",
-        "-p",
-        _PLUGIN,
+        *(f"-p{name}" for name in _PLUGINS),
         *_QUIET,
         "--continue-on-collection-errors",
         *arguments,

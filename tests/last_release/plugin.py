@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import re
-import signal
 import sys
 from collections.abc import Generator
 from pathlib import Path
@@ -15,8 +14,7 @@ from pathlib import Path
 import pytest
 
 CHOSEN_FILE, HANGING_FILE, OUTCOMES_FILE = "chosen-tests.json", "hanging-tests.json", "outcomes.json"
-#: A test that is known to hang times out after this many seconds. Each timeout also repeats this often.
-_SHORT_TIMEOUT_S = 5
+_HANGING_TIMEOUT_S = 5
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -30,14 +28,6 @@ def pytest_unconfigure() -> None:
     name = "holdfast.client.process.unsent_at_exit"
     if name in sys.modules:
         pytest.MonkeyPatch().setattr(sys.modules[name], "fail_exit", lambda: None)
-
-
-@pytest.hookimpl(wrapper=True, optionalhook=True)
-def pytest_timeout_set_timer() -> Generator[None, bool, bool]:
-    """Repeat a timeout, because an event loop only logs one that interrupts a callback."""
-    is_set = yield
-    signal.setitimer(signal.ITIMER_REAL, signal.getitimer(signal.ITIMER_REAL)[0], _SHORT_TIMEOUT_S)
-    return is_set
 
 
 @pytest.hookimpl(wrapper=True)
@@ -68,7 +58,7 @@ class _Choice:
         items[:] = [it for it in items if re.split(r"::|\[", it.nodeid)[1] in self._names.get(it.path, ())]
         for item in items:
             if item.nodeid in self._hanging:
-                item.add_marker(pytest.mark.timeout(_SHORT_TIMEOUT_S))
+                item.add_marker(pytest.mark.timeout(_HANGING_TIMEOUT_S))
 
 
 class _Recorder:
