@@ -29,7 +29,7 @@ from benchmarks.peers.holdfast import Cluster
 from holdfast.chaos import released
 from holdfast.chaos.keeper import INTERRUPTED, unwinding
 
-#: A speed may fall to this share of the release's speed. Runs on one machine differ by about a tenth.
+#: A speed may fall to this share of the release's speed. A single round can fall below it by chance.
 TOLERANCE = 0.8
 _GIVEN = Parameters(seconds=2.0, most_bytes=100_000_000, times=1000)
 _QUICK = Parameters(seconds=0.1, most_bytes=1_000_000, times=20)
@@ -147,7 +147,7 @@ async def run(release: Path, options: argparse.Namespace) -> list[Row]:
 _COMPARED = list(dict.fromkeys(figure.workload for figure in FIGURES))
 OPTIONS = (
     Option("--against", released.LAST_RELEASE, metavar="COMMIT", help="(%(default)s)"),
-    Option("--rounds", 3, quick=1, choices=range(1, 21), metavar="N"),
+    Option("--rounds", 7, quick=1, choices=range(1, 21), metavar="N"),
     Option("--only", _COMPARED, nargs="+", choices=_COMPARED, metavar="WORKLOAD"),
     Option("--directory", Path(tempfile.gettempdir()), type=Path, help="for the data"),
 )
