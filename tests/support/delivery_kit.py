@@ -153,6 +153,13 @@ class Member:
     async def __aexit__(self, *exc: object) -> None:
         self.call.cancel()
 
+    async def leave(self) -> None:
+        """Close the request stream, and wait until the broker has ended the session."""
+        await self.call.done_writing()
+        async with asyncio.timeout(PATIENCE):
+            while await self.call.read() is not grpc.aio.EOF:
+                pass
+
     async def grant(self, records: int) -> None:
         await self.call.write(bus_pb2.SubscribeRequest(credit=bus_pb2.Credit(records=records)))
 
@@ -187,6 +194,15 @@ class Member:
         for batch in delivery.batches:
             for offset in range(batch.first_offset, batch.last_offset + 1):
                 self.delivered.append((batch.partition, offset))
+
+    async def until_assigned(self) -> Sequence[bus_pb2.AssignedPartition]:
+        """Read until the member has partitions, and return them.
+
+        An assignment is empty while the leader has not yet noticed that an earlier member is gone.
+        """
+        while not (partitions := (await self.next("assignment")).partitions):
+            pass
+        return partitions
 
     async def until_delivered(self, count: int) -> list[tuple[int, int]]:
         """Read until this many records came in all."""

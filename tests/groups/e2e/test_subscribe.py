@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -64,8 +63,7 @@ async def test_records_are_delivered_and_acks_survive_a_reconnect(tmp_path: Path
             await member.ack(3)
             await member.until_committed(4)
         async with Member(node, format=form) as member:
-            assignment = await member.next("assignment")
-            assert assignment.partitions[0].start_offset == 4
+            assert (await member.until_assigned())[0].start_offset == 4
             # What was acknowledged behind a gap does not come again.
             assert await member.until_delivered(4) == [(0, n) for n in (4, 7, 8, 9)]
             await member.ack(4, 9)
@@ -266,7 +264,7 @@ async def test_closing_the_request_stream_commits_the_acks(tmp_path: Path) -> No
             assert await member.call.read() is grpc.aio.EOF
             assert await member.call.code() == grpc.StatusCode.OK
         async with Member(node) as member:
-            assert (await member.next("assignment")).partitions[0].start_offset == 3
+            assert (await member.until_assigned())[0].start_offset == 3
 
 
 async def test_bad_subscriptions_are_refused(tmp_path: Path) -> None:
@@ -390,10 +388,7 @@ async def test_a_leader_change_redelivers_unacked_records(tmp_path: Path) -> Non
         await leader_of(others)
         for group in ("g", "piped"):
             async with Member(others[1], group=group) as member:
-                assigned: Sequence[bus_pb2.AssignedPartition] = ()
-                while not assigned:  # at first they are kept for the members of before
-                    assigned = (await member.next("assignment")).partitions
-                assert assigned[0].start_offset == 2
+                assert (await member.until_assigned())[0].start_offset == 2
                 assert await member.until_delivered(5) == [(0, n) for n in (2, 3, 5, 6, 7)]
 
 
@@ -409,10 +404,11 @@ async def test_trimmed_records_are_passed_over(tmp_path: Path) -> None:
             await member.grant(100)
             assert (await member.until_delivered(13))[3:] == [(0, n) for n in range(10, 20)]
             await member.until_committed(10)
+            await member.leave()  # so that the next trim meets a group without members
         trim.trim.before_offset = 15
         await node.broker.bridge.submit(encode_op(trim), PATIENCE)
         async with Member(node) as member:
-            assert (await member.next("assignment")).partitions[0].start_offset == 15
+            assert (await member.until_assigned())[0].start_offset == 15
             assert await member.until_delivered(5) == [(0, n) for n in range(15, 20)]
 
 
