@@ -23,6 +23,7 @@ class Worker(Client):
         self.model = model
         self.gone_at: float | None = None
         self.spoke_at = model.world.now
+        self.recalled_at: dict[Place, float] = {}  # of the records that this stream was sent
         self.mute = False
         self.sent: dict[int, tuple[str, list[Place]]] = {}
         self.claims: list[Place] = []  # what it said that it works on, when it connected
@@ -34,6 +35,7 @@ class Worker(Client):
             self.claims = []
         elif self.welcome is not None:  # or else that was not answered, and is said again
             self.claims = list(self.handed)
+        self.recalled_at.clear()
         self.connect(self.claims)
         self.gone_at, self.spoke_at, self.mute, self.sent = None, self.world.now, False, {}
 
@@ -63,10 +65,15 @@ class Worker(Client):
     def _get(self, topic, partition, offset, slot, lease, attempts, value, key) -> None:  # type: ignore[no-untyped-def]
         self.model.check_handed(self, (topic, partition, offset), key, attempts)
         self.got_at[topic, partition, offset] = self.world.now
+        self.recalled_at.pop((topic, partition, offset), None)
         super()._get(topic, partition, offset, slot, lease, attempts, value, key)
 
     def _hear(self, message: bus_pb2.SubscribeResponse) -> None:
         super()._hear(message)
+        if message.revoking.is_recall:
+            named = {self.slots.get(slot) for slot in message.revoking.slots}
+            places = (it for it in self.handed if it[:2] in named and it not in self.claims)
+            self.recalled_at |= dict.fromkeys(places, self.world.now)
         if message.WhichOneof("kind") == "welcome":
             self.model.kept += len(message.welcome.kept)
             self.model.claimed |= self.handed.keys()
@@ -301,8 +308,7 @@ class Model:
             self.charges[place] += 1
             worker.say("nack", [place], worker.nack(place, delay_ms=self.draw.choice([0, 100, 2_000])))
         elif how < 0.9:
-            self.charges[place] += 1  # once in a hundred times
-            worker.say("release", [place], worker.nack(place, bus_pb2.NACK_KIND_RELEASE))
+            self.release(worker, place)
         else:
             worker.say("park", [place], worker.nack(place, bus_pb2.NACK_KIND_PARK, delay_ms=500))
         if self.ordering == PARTITION and how >= 0.6:
@@ -318,6 +324,10 @@ class Model:
     def handled(self, worker: Worker, place: Place) -> None:
         self.acked.add(place)
         worker.say("ack", [place], worker.ack)
+
+    def release(self, worker: Worker, place: Place) -> None:
+        self.charges[place] += 1  # once in a hundred times
+        worker.say("release", [place], worker.nack(place, bus_pb2.NACK_KIND_RELEASE))
 
     def step(self) -> None:
         if not self.world.queue:
