@@ -121,3 +121,26 @@ async def test_no_record_is_left_to_a_full_member_after_the_limit_is_lifted(clie
     await test.publish("t", b"0", "healthy")
     await test.advance(12 * LONGEST)
     assert attempts(test, b"healthy") == [1]
+
+
+@pytest.mark.parametrize(("waiting", "count"), [(b"fails", 3), (b"healthy", 100)], ids=["retries", "backlog"])
+async def test_a_hanging_record_is_retried_while_another_tenant_waits_for_its_limit(
+    client, test, ordering, waiting, count
+):
+    async def handle(record: Record) -> None:
+        await test.clock.sleep(1.3 * LONGEST if record.value == b"hangs" else 3)
+        if record.value != b"healthy":
+            raise ValueError("the record's own failure")
+
+    retry = Retry(attempts=0, initial=1, maximum=1, jitter=0)
+    options = {"ordering": ordering, "fair_by": "tenant", "tenant_concurrency": 1, "retry": retry}
+    for topic in (topics := ["t", "u"]):
+        await client.create_topic(topic, partitions=1)
+    await client.create_group("g", GroupDefinition(topics=topics, max_lease=LONGEST, **options))
+    for _ in range(2):
+        test.include(subscriber(topics, group="g", concurrency=4, **options)(handle))
+    await client.publish("t", b"hangs", key="hangs", headers={"tenant": "a"})
+    for n in range(count):
+        await client.publish("u", waiting, key=f"k{n}", headers={"tenant": "b"})
+    await test.advance(20 * LONGEST)
+    assert len(attempts(test, b"hangs")) >= 10

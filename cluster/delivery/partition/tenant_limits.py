@@ -50,6 +50,11 @@ class TenantLimits:
         """Return the tenants whose records wait because of their limits."""
         return list(self.limiter.awaited_by(self.claimant))
 
+    @property
+    def has_waiting(self) -> bool:
+        """Tell whether any record waits for a limit of its tenant."""
+        return next(self.limiter.awaited_by(self.claimant), None) is not None
+
     def keep_turn(self, tenant: int, gate: Gate, needed: float) -> None:
         """Keep a tenant's turn for the suspect for which a member is reserved.
 

@@ -74,21 +74,29 @@ class Yielding:
         return partition is not None and offset in partition.flow.retrying
 
     def _yields(self, session: Session, flow: Flow) -> bool:
-        at = self._stuck_at(session, flow)
-        return at > _NEVER and any(
-            self._will_read(other, flow) and self._stuck_at(other, flow) < at for other in self._sessions
+        if (at := self._stuck_at(session, flow)) == _NEVER:
+            return False
+        without_retries = self._stuck_at(session, flow, counts_retries=False)
+        return any(
+            self._stuck_at(other, flow) < (at if self._takes_retries(other) else without_retries)
+            for other in self._sessions
+            if self._will_read(other, flow)
         )
 
-    def _stuck_at(self, session: Session, flow: Flow) -> float:
+    def _stuck_at(self, session: Session, flow: Flow, *, counts_retries: bool = True) -> float:
         """Return when a member was last stuck with one of the records that now wait in a flow."""
         holder, stamp_us = session.holder, self._state.context.stamp_us()
 
         def waits(offset: int) -> bool:
             if offset in flow.retrying:
-                return flow.may_retry(offset, holder, stamp_us)
+                return counts_retries and flow.may_retry(offset, holder, stamp_us)
             return offset not in flow.window and flow.leases.at(offset) is None
 
         return max((at for offset, at in holder.stuck.times(flow.key) if waits(offset)), default=_NEVER)
+
+    def _takes_retries(self, session: Session) -> bool:
+        """Tell whether a member takes retries; it may keep its slot for as long as a tenant has a backlog."""
+        return not (session.holder.gives_way and self._state.partitions.limits.has_waiting)
 
     def _will_read(self, session: Session, flow: Flow) -> bool:
         """Tell whether a member takes records of a flow now, or after calls whose time is limited."""
