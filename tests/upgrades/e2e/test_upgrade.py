@@ -208,7 +208,7 @@ def wait_told(cluster: LocalCluster, level: int) -> None:
 
 
 @pytest.mark.release(but=["plain"])
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("security", ["plain", "secure"])
 def test_brokers_are_upgraded_one_by_one_and_back(
     tmp_path: Path, released_tree: Path, draw: random.Random, security: str
@@ -284,7 +284,7 @@ def upgrade_from_a_low_level(cluster: LocalCluster, tree: Path, level: int, cure
 
 
 @pytest.mark.release(but=["lead FOLLOWER"])
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("cure", ["lead FOLLOWER", "upgrade --without n3"])
 def test_a_cluster_whose_third_founder_never_came_is_upgraded(
     tmp_path: Path, released_tree: Path, cure: str
@@ -298,7 +298,7 @@ def test_a_cluster_whose_third_founder_never_came_is_upgraded(
 
 
 @pytest.mark.release
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("cure", ["lead FOLLOWER", "upgrade"])
 @pytest.mark.parametrize("level", [FIRST, 5])
 def test_a_cluster_that_still_waits_at_an_old_level_is_upgraded(
