@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from holdfast import GroupDefinition, Nack
+from holdfast.client.transport.connection import Connection
 from holdfast.cluster.commands import encode_op
 from holdfast.cluster.delivery.seeks import counts, plans
 from holdfast.cluster.state import limits
@@ -17,6 +18,7 @@ from holdfast.storage import flow_homes, saved_flows
 from holdfast.storage.port import Table
 from holdfast.testing.broker import LocalBroker
 from holdfast.v1 import log_pb2
+from holdfast.v1.methods import Groups
 
 DAY = 86_400
 
@@ -129,6 +131,28 @@ def test_only_a_record_that_is_finished_while_the_undo_runs_comes_again(shop, mo
     monkeypatch.setattr(undo, "prepare", prepare_and_finish)
     shop.run(f"{back} --yes")
     assert (len(settled), shop.work()) == (1, [0, 2])
+
+
+@pytest.mark.parametrize(
+    ("mistake", "option", "slow_method"),
+    [
+        ("group seek g --to latest", "--yes", Groups.SeekGroup),
+        ("group seek g --to latest", "--dry-run", Groups.PreviewSeek),
+        ("group delete g", "", Groups.PutGroup),
+    ],
+    ids=["seek", "preview", "create"],
+)
+def test_the_printed_undo_has_the_time_to_read_a_large_group(shop, monkeypatch, mistake, option, slow_method):
+    shop.stuck()
+    back, call, timeouts = shop.way_back(mistake), Connection.call, {}
+
+    def note_timeout(connection, method, request, timeout=None, *arguments, **options):
+        timeouts[method.path] = timeout
+        return call(connection, method, request, timeout, *arguments, **options)
+
+    monkeypatch.setattr(Connection, "call", note_timeout)
+    shop.run(f"{back} {option}")
+    assert timeouts[slow_method.path] > 60
 
 
 def test_what_the_budget_cannot_check_comes_again_and_is_counted(shop, monkeypatch):

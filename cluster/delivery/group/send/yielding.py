@@ -2,7 +2,7 @@
 
 A member whose call has exceeded ``max_lease`` gets its credits back, although that call may still hang. It
 would then get the same records for ever. So among the readers of a flow, the member that was stuck with a
-waiting record longest ago, or never, goes first.
+waiting record longest ago, or never, goes first. But no retry is left to a member that refuses retries.
 
 For example, A and B have one slot each, and B hangs for good:
 
@@ -95,7 +95,7 @@ class Yielding:
         return max((at for offset, at in holder.stuck.times(flow.key) if waits(offset)), default=_NEVER)
 
     def _takes_retries(self, session: Session) -> bool:
-        """Tell whether a member takes retries; it may keep its slot for as long as a tenant has a backlog."""
+        """Tell whether a member takes retries. A stalled one refuses them while any tenant waits."""
         return not (session.holder.gives_way and self._state.partitions.limits.has_waiting)
 
     def _will_read(self, session: Session, flow: Flow) -> bool:
