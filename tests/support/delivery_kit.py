@@ -156,6 +156,10 @@ class Member:
     async def leave(self) -> None:
         """Close the request stream, and wait until the broker has ended the session."""
         await self.call.done_writing()
+        await self.until_ended()
+
+    async def until_ended(self) -> None:
+        """Read until the call ends, and raise its error if it has one."""
         async with asyncio.timeout(PATIENCE):
             while await self.call.read() is not grpc.aio.EOF:
                 pass

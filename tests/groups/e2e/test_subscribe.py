@@ -38,12 +38,10 @@ async def values(node: Node, count: int, partition: int = 0, topic: str = "t") -
 
 async def failure(member: Member) -> tuple[grpc.StatusCode, str, dict[str, str]]:
     """What the call fails with, sooner or later."""
-    async with asyncio.timeout(PATIENCE):
-        try:
-            while await member.call.read() is not grpc.aio.EOF:
-                pass
-        except grpc.aio.AioRpcError as error:
-            return error_of(error)
+    try:
+        await member.until_ended()
+    except grpc.aio.AioRpcError as error:
+        return error_of(error)
     raise AssertionError("the call ended without an error")
 
 
