@@ -23,7 +23,8 @@ class Worker(Client):
         self.model = model
         self.gone_at: float | None = None
         self.spoke_at = model.world.now
-        self.recalled_at: dict[Place, float] = {}  # of the records that this stream was sent
+        #: This has the time at which each record was recalled. Claimed records are left out.
+        self.recalled_at: dict[Place, float] = {}
         self.mute = False
         self.sent: dict[int, tuple[str, list[Place]]] = {}
         self.claims: list[Place] = []  # what it said that it works on, when it connected
