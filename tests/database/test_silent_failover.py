@@ -20,6 +20,7 @@ from holdfast.database import sockets
 from holdfast.integrations.sqlalchemy import relaying
 from holdfast.integrations.sqlalchemy.engines import off_loop
 from holdfast.outbox import DatabaseError, PostgresOutbox, Relay, SqlAlchemyOutbox
+from holdfast.outbox.link import _CLOSE_SECONDS
 from tests.database.conftest import POSTGRES_DRIVERS
 from tests.database.site import Site, prune, relayed
 from tests.support.database_proxy import SHORT_LIMITS, DatabaseProxy
@@ -73,7 +74,9 @@ def serving(site):
 
 
 @on_postgres
-async def test_a_workers_relay_resumes(site, proxy):
+async def test_a_workers_relay_resumes(site, proxy, monkeypatch):
+    # With asyncpg, SQLAlchemy needs 2 s to drop the listener's silent connection. The real limit allows that.
+    monkeypatch.setattr("holdfast.outbox.link._CLOSE_SECONDS", _CLOSE_SECONDS)
     async with serving(site):
         await relayed(site)
         proxy.lose_machine()
