@@ -129,6 +129,9 @@ class Postgres:
         self._replica = replica = Postgres()
         replica._run("pg_basebackup", "-d", self.dsn, "-D", "data", "-R", "-N", "-c", "fast")
         replica.start()
+        # A replica takes connections before it streams. Until then, it would miss a shutdown's last records.
+        streams = "application_name = 'walreceiver' AND state = 'streaming'"
+        self._until(f"SELECT count(*) = 1 FROM pg_stat_replication WHERE {streams}")
 
     def cut_off_replica(self) -> None:
         """Let the replica catch up and then stop its stream, so that it lacks all later commits."""
