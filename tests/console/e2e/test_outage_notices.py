@@ -51,7 +51,8 @@ async def test_every_page_says_that_two_of_three_brokers_are_down(tmp_path):
             await groups.locator(".badge.good").wait_for()
             assert await groups.evaluate(GREEN)
             await form.get_by_label("Condition").fill("json.total > 1")
-            await overview.locator("h1").select_text()
+            # This finds and selects the heading in one step, because an update may replace it at any time.
+            await overview.evaluate("getSelection().selectAllChildren(document.querySelector('h1'))")
             await says(overview, "#offline", "Updates wait while text is selected")
 
             leader = (await bus.cluster_health()).leader_id
