@@ -129,7 +129,8 @@ class Postgres:
         self._replica = replica = Postgres()
         replica._run("pg_basebackup", "-d", self.dsn, "-D", "data", "-R", "-N", "-c", "fast")
         replica.start()
-        # A replica takes connections before it streams. Until then, it would miss a shutdown's last records.
+        # A replica takes connections before it streams. Until then, it would miss the WAL that its primary
+        # writes when it shuts down.
         streams = "application_name = 'walreceiver' AND state = 'streaming'"
         self._until(f"SELECT count(*) = 1 FROM pg_stat_replication WHERE {streams}")
 
