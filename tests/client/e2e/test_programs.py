@@ -149,7 +149,7 @@ def child(name):
         bus.publish("{topic}", b"inherited " + name)
 def fork():
     context = multiprocessing.get_context("fork")
-    children = [context.Process(target=child, args=(b"%d" % n,)) for n in range(2)]
+    children = [context.Process(target=child, args=(b"%d" % n,), daemon=True) for n in range(2)]
     for each in children:
         each.start()
     for each in children:
@@ -183,6 +183,7 @@ def test_a_fork_that_cannot_use_a_client_gets_a_clear_error(program: Program) ->
     done = program(
         FORK.format(topic="t", inherited=False)
         + """
+os.register_at_fork(after_in_child=lambda: os.write(2, b"the child runs Python\\n"))
 async def main():
     async with holdfast.connect(A) as bus:
         fork()
@@ -190,8 +191,12 @@ async def main():
 asyncio.run(main())
 """
     )
-    assert done.stdout == "[1, 1]\nleader\n"
-    assert done.stderr.count("FailedPreconditionError: this process was forked while a Holdfast client") == 2
+    started = done.stderr.count("the child runs Python")
+    refused = done.stderr.count("FailedPreconditionError: this process was forked while a Holdfast client")
+    # gRPC's fork handlers run before Python's hooks. A child that hangs any later fails this test.
+    if done.stdout in ("[None, 1]\nleader\n", "[1, None]\nleader\n") and started == refused == 1:
+        pytest.xfail("a known fault: docs/reference/limits.md")
+    assert (done.stdout, refused) == ("[1, 1]\nleader\n", 2)
 
 
 #: This forks as uWSGI does: from C, without Python's hooks.
