@@ -14,6 +14,7 @@ from holdfast.integrations.sqlalchemy.engines import connector
 from holdfast.outbox import PostgresOutbox, Relay, SqlAlchemyOutbox, SqliteOutbox
 from holdfast.outbox.link import Connector
 from tests.database.site import prune, relayed
+from tests.support.known_faults import KNOWN_FAULT
 from tests.support.publishers import Accepting
 from tests.support.waiting import eventually
 
@@ -130,7 +131,7 @@ async def test_a_pool_with_a_reset_gets_an_open_connection_back_once(postgres):
         assert pool.putconn.call_count == 1
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="a known fault: docs/reference/limits.md")
+@KNOWN_FAULT
 async def test_a_pool_with_a_reset_gets_a_closed_connection_back_once(postgres):
     done = threading.Event()
     with ConnectionPool(postgres.dsn, min_size=2, num_workers=1, reset=lambda _: done.wait()) as pool:

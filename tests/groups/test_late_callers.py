@@ -3,6 +3,7 @@
 import pytest
 
 from holdfast import GroupDefinition, Nack, Record, subscriber
+from tests.support.known_faults import KNOWN_FAULT
 from tests.support.sim_callers import ReceiveStage
 
 TIMEOUT = 5
@@ -126,7 +127,7 @@ def test_a_new_leader_refuses_late_acks_behind_the_record_of_a_second_caller(sce
     assert list(scene.receive(1, wait=1)) == ["a1"]
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="a known fault: docs/reference/limits.md")
+@KNOWN_FAULT
 def test_a_second_caller_keeps_a_record_that_a_late_ack_has_settled_under_a_new_leader(scene):
     late = scene.receive(1)
     scene.sim.run_for(TIMEOUT + 3)

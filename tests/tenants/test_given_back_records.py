@@ -3,10 +3,7 @@
 import pytest
 
 from holdfast import GroupDefinition, Record, Retry, subscriber
-
-KNOWN_FAULT = pytest.mark.xfail(
-    strict=True, raises=AssertionError, reason="a known fault: docs/reference/limits.md"
-)
+from tests.support.known_faults import KNOWN_FAULT
 
 
 async def start(client, test, handle, *, workers, max_lease, timeout=None, **limit):
